@@ -3,6 +3,7 @@
  * usage. `status --check` also exits with 1 if the cluster is not healthy, and `may-stop` if the node must not be
  * stopped.
  */
+
 import { type Command, InvalidArgumentError } from 'commander';
 import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../services/stats/top-limits.ts';
 import { type BenchOptions, bench } from './bench.ts';
@@ -12,8 +13,9 @@ import { explain } from './cluster/explain.ts';
 import { addGroupCommands } from './cluster/group-change.ts';
 import { mayStop } from './cluster/may-stop.ts';
 import { addPingCommand } from './cluster/ping.ts';
-import { commit, leave, plan, repair, type WaitOptions } from './cluster/plan.ts';
+import { commit, leave, plan, repair } from './cluster/plan.ts';
 import { type StatusOptions, status } from './cluster/status.ts';
+import type { WaitOptions } from './cluster/wait-options.ts';
 import { type CompareOptions, compare } from './compare/compare.ts';
 import { type ConsoleOptions, openConsole } from './console/command.ts';
 import { addInitCommand } from './init/command.ts';

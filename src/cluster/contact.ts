@@ -5,12 +5,27 @@
  * No message carries this information. The times advance only after a period in which no member was unreachable or
  * lagging, and they are 0 on a node that has just started. All of them are on this node's clock, in ms since 1970.
  */
+
 import { CATCH_UP_MS, HORIZON_MS, UNNOTICED_MS } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import type { Clock } from '../ports/clock.ts';
-import type { Cluster } from './cluster.ts';
+import type { Peers } from './bus/peers.ts';
+import type { ClusterOptions } from './cluster-deps.ts';
+import type { OtherSites } from './events/other-sites.ts';
+import type { Ring } from './membership/ring-state.ts';
+import type { Readiness } from './readiness/readiness.ts';
+import type { Routes } from './replication/routes.ts';
 
-type ClusterView = Pick<Cluster, 'ring' | 'peers' | 'routes' | 'readiness' | 'otherSites' | 'self' | 'options'>;
+/** The part of `Cluster` that contact is judged by. */
+interface ClusterView {
+  readonly readiness: Readiness;
+  readonly peers: Peers;
+  readonly otherSites: OtherSites;
+  readonly ring: Ring;
+  readonly routes: Routes;
+  readonly self: string;
+  readonly options: ClusterOptions;
+}
 
 /** A member counts as lost when it has been suspected for this long, in ms. Most suspicions are over sooner. */
 const LOST_MS = 1500;

@@ -2,11 +2,24 @@
  * Reports the state of each key group as this node sees it, for monitoring and the readiness probe
  * (docs/MONITORING.md). A key group is the set of keys behind one replicated log. Nothing in this file changes a group.
  */
+
 import type { KeyGroup, KeyGroups } from '../ring/key-groups.ts';
-import type { Cluster } from './cluster.ts';
+import type { Peers } from './bus/peers.ts';
 import type { HungPart } from './consensus/disk-watch.ts';
 import type { Group } from './consensus/group.ts';
+import type { Groups } from './consensus/groups.ts';
+import type { ListChanges } from './consensus/list-changes.ts';
 import type { Voter } from './consensus/protocol.ts';
+import type { Ring } from './membership/ring-state.ts';
+
+/** The part of `Cluster` that the groups' status is read from. */
+export interface GroupsView {
+  readonly peers: Peers;
+  readonly self: string;
+  readonly groups: Groups;
+  readonly ring: Ring;
+  readonly listChanges: ListChanges;
+}
 
 /** The states of a key group, from best to worst. */
 export const GROUP_STATES = ['serving', 'electing', 'no-majority', 'first-term', 'list-changing'] as const;
@@ -35,18 +48,18 @@ export interface GroupStatus extends KeyGroup {
   readonly hasLostWrites: boolean;
 }
 
-function voterState(cluster: Cluster, group: Group, { id, disk }: Voter): VoterState {
+function voterState(cluster: GroupsView, group: Group, { id, disk }: Voter): VoterState {
   if (!cluster.peers.isHealthy(id)) return 'down';
   // A peer reports its disk shortly after its link is up. Until then, the disk is assumed to be the same.
   return (group.diskOf(id) || disk) === disk ? 'up' : 'replaced';
 }
 
-function hungPart(cluster: Cluster, group: Group, { id }: Voter): HungPart {
+function hungPart(cluster: GroupsView, group: Group, { id }: Voter): HungPart {
   if (id === cluster.self) return group.diskWatch.hang.part;
   return cluster.peers.isHealthy(id) ? group.voterDisks.hangOf(id).part : '';
 }
 
-export function groupStatuses(cluster: Cluster, { list }: KeyGroups): GroupStatus[] {
+export function groupStatuses(cluster: GroupsView, { list }: KeyGroups): GroupStatus[] {
   const { groups, ring, peers } = cluster;
   return list.map((declared) => {
     const group = groups.named(declared.name)!;
@@ -83,7 +96,7 @@ export function groupStatuses(cluster: Cluster, { list }: KeyGroups): GroupStatu
  * Returns the number of partitions that are still moving, which is 0 when a change of the ring is complete. The
  * partition of a key group counts as moving until the group's voters are its new home replicas.
  */
-export function countMoving(cluster: Cluster, declared: KeyGroups): number {
+export function countMoving(cluster: GroupsView, declared: KeyGroups): number {
   const following = groupStatuses(cluster, declared).filter(({ isMoving }) => isMoving);
   const partitions = following.map(({ name }) => cluster.groups.named(name)!.partition);
   return new Set([...cluster.ring.movingPartitions(), ...partitions]).size;
@@ -93,7 +106,7 @@ export function countMoving(cluster: Cluster, declared: KeyGroups): number {
  * Returns why the key groups keep a starting node from being ready, or null if they do not. The node does not wait for
  * a group that needs unreachable nodes, because it can serve all other keys meanwhile.
  */
-export function whyGroupsNotReady(cluster: Cluster, declared: KeyGroups): string | null {
+export function whyGroupsNotReady(cluster: GroupsView, declared: KeyGroups): string | null {
   if (cluster.groups.isListChanging && !cluster.listChanges.isOwnRequest)
     return "it is adopting the cluster's list of groups";
   if (cluster.groups.isListChanging)

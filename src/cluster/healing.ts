@@ -6,11 +6,32 @@
  * partitions have been compared. Other sites are not healers: they lack the writes that had not been sent to them yet,
  * so only an operator can decide that their copy is enough.
  */
+
 import type { Timer } from '../ports/clock.ts';
 import type { DataLoss } from '../store/data-loss.ts';
-import type { Peer } from './bus/peers.ts';
+import type { Peer, Peers } from './bus/peers.ts';
+import type { Rpc } from './bus/rpc.ts';
 import { ASK_LOSS } from './bus/rpc.ts';
-import type { Cluster, ClusterDeps } from './cluster.ts';
+import type { ClusterDeps } from './cluster-deps.ts';
+import type { ClusterEvents } from './events/cluster-events.ts';
+import type { OtherSites } from './events/other-sites.ts';
+import type { Ring } from './membership/ring-state.ts';
+import type { Readiness } from './readiness/readiness.ts';
+import type { StartupGate } from './readiness/startup-gate.ts';
+import type { AntiEntropy } from './repair/anti-entropy.ts';
+
+/** The part of `Cluster` that healing uses. */
+interface ClusterView {
+  readonly rpc: Rpc;
+  readonly events: ClusterEvents;
+  readonly startupGate: StartupGate;
+  readonly ring: Ring;
+  readonly self: string;
+  readonly peers: Peers;
+  readonly otherSites: OtherSites;
+  readonly readiness: Readiness;
+  readonly repair: AntiEntropy;
+}
 
 /** The interval between checks of the healing's progress, in ms. */
 const LOOK_MS = 100;
@@ -25,7 +46,7 @@ const ONLY_SITES = 'only other sites have a copy of some keys (DYNAMO SITES SYNC
 const NO_HEALER = 'the other replicas of some keys are down, or have lost data too';
 
 export class Healing {
-  private readonly cluster: Cluster;
+  private readonly cluster: ClusterView;
   private readonly deps: ClusterDeps;
   private readonly loss: DataLoss;
   private readonly healed = new Set<number>();
@@ -38,7 +59,7 @@ export class Healing {
   private isComparing = false;
   private timer: Timer | null = null;
 
-  constructor(cluster: Cluster, deps: ClusterDeps) {
+  constructor(cluster: ClusterView, deps: ClusterDeps) {
     this.cluster = cluster;
     this.deps = deps;
     this.loss = deps.store.loss;

@@ -3,21 +3,35 @@
  * handlers. Frames from a *stranger*, a node outside this cluster, go to the join protocol. From an expelled node, only
  * pings and membership messages are accepted.
  */
+
 import type { Log } from '../ports/log.ts';
 import type { Link } from './bus/link.ts';
 import { arePeers } from './bus/link-policy.ts';
 import { GOSSIP, PING, RING, RING_NAME } from './bus/messages.ts';
-import type { Cluster } from './cluster.ts';
+import type { Peers } from './bus/peers.ts';
+import type { ClusterEvents } from './events/cluster-events.ts';
+import type { MessageHandlers } from './events/message-handlers.ts';
+import type { Membership } from './membership/membership.ts';
+import type { OutdatedFiles } from './outdated-files.ts';
+
+/** The part of `Cluster` that links are sorted by. */
+interface ClusterView {
+  readonly membership: Membership;
+  readonly outdatedFiles: OutdatedFiles;
+  readonly peers: Peers;
+  readonly events: ClusterEvents;
+  readonly messages: MessageHandlers;
+}
 
 /** The only frames that are accepted from an expelled node. */
 const HEARD_FROM_EXPELLED: ReadonlySet<number> = new Set([GOSSIP, RING, RING_NAME, PING]);
 
 export class LinkSorter {
-  private readonly cluster: Cluster;
+  private readonly cluster: ClusterView;
   private readonly log: Log;
   private isStopped = false;
 
-  constructor(cluster: Cluster, log: Log) {
+  constructor(cluster: ClusterView, log: Log) {
     this.cluster = cluster;
     this.log = log;
   }

@@ -2,18 +2,46 @@
  * Connects a change of the list of key groups (`consensus/list-changes`) to the cluster. It carries the reports, says
  * what stands in the way of a change, and tells when the work of each step is done on this node.
  */
+
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import { GrammeError } from '../base/errors.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import type { KeyMove } from '../ring/key-move.ts';
 import { SLOTS } from '../ring/slots.ts';
 import { GROUP_LIST } from './bus/messages.ts';
-import type { Peer } from './bus/peers.ts';
+import type { Peer, Peers } from './bus/peers.ts';
+import type { Rpc } from './bus/rpc.ts';
 import { ASK_SURVEY, type CallError } from './bus/rpc.ts';
-import type { Cluster, ClusterDeps } from './cluster.ts';
+import type { ClusterDeps } from './cluster-deps.ts';
+import type { Groups } from './consensus/groups.ts';
+import type { ListChanges } from './consensus/list-changes.ts';
 import type { ListReport, Members } from './consensus/list-members.ts';
 import { type Survey, surveyRows } from './consensus/list-plan.ts';
+import type { MessageHandlers } from './events/message-handlers.ts';
+import type { OtherSites } from './events/other-sites.ts';
 import { groupStatuses } from './group-status.ts';
+import type { Membership } from './membership/membership.ts';
+import type { Ring } from './membership/ring-state.ts';
+import type { Readiness } from './readiness/readiness.ts';
+import type { AntiEntropy } from './repair/anti-entropy.ts';
+import type { Replicator } from './replication/replicator.ts';
+
+/** The part of `Cluster` through which the list of groups is changed. */
+interface ClusterView {
+  readonly messages: MessageHandlers;
+  readonly listChanges: ListChanges;
+  readonly self: string;
+  readonly groups: Groups;
+  readonly rpc: Rpc;
+  readonly ring: Ring;
+  readonly peers: Peers;
+  readonly membership: Membership;
+  readonly replicator: Replicator;
+  readonly otherSites: OtherSites;
+  readonly repair: AntiEntropy;
+  readonly readiness: Readiness;
+  flushWrites(): void;
+}
 
 /** The longest wait for the replies to earlier commands, in ms. It only spares those commands an error. */
 const DRAIN_MS = 500;
@@ -27,10 +55,10 @@ export class ListPeers implements Members {
   readonly self: string;
   /** Returns a test of whether the commands that this node has forwarded so far are answered. The server sets it. */
   watchForwarded: () => () => boolean = () => () => true;
-  private readonly cluster: Cluster;
+  private readonly cluster: ClusterView;
   private readonly deps: ClusterDeps;
 
-  constructor(cluster: Cluster, deps: ClusterDeps) {
+  constructor(cluster: ClusterView, deps: ClusterDeps) {
     const { messages, listChanges } = cluster;
     this.cluster = cluster;
     this.deps = deps;

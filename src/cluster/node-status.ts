@@ -2,20 +2,35 @@
  * Derives this node's standing in its cluster from membership, readiness and the store, and decides what the node may
  * therefore do: report itself ready, grant leases, remove keys, or run cluster-wide deletions.
  */
+
 import { CHANGING_CLUSTER, NO_MEMBER } from '../base/errors.ts';
 import type { Store } from '../store/store.ts';
-import type { Cluster } from './cluster.ts';
+import type { OtherSites } from './events/other-sites.ts';
+import type { GroupsView } from './group-status.ts';
 import { whyGroupsNotReady } from './group-status.ts';
+import type { Membership } from './membership/membership.ts';
+import type { Readiness } from './readiness/readiness.ts';
+import type { StoppingNodes } from './readiness/stopping-nodes.ts';
+import type { Routes } from './replication/routes.ts';
+
+/** The part of `Cluster` that the node's status is read from. */
+interface ClusterView extends GroupsView {
+  readonly membership: Membership;
+  readonly stopping: StoppingNodes;
+  readonly readiness: Readiness;
+  readonly otherSites: OtherSites;
+  readonly routes: Routes;
+}
 
 export class NodeStatus {
-  private readonly cluster: Cluster;
+  private readonly cluster: ClusterView;
   private readonly store: Store;
   /** True if this node has been ready in its current cluster. It then stays ready for as long as it is a member. */
   private wasReady = false;
   /** The server's conditions for becoming ready. Each returns why the node is not ready, or null. */
   readonly conditions: (() => string | null)[] = [];
 
-  constructor(cluster: Cluster, store: Store) {
+  constructor(cluster: ClusterView, store: Store) {
     this.cluster = cluster;
     this.store = store;
   }

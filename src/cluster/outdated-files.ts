@@ -10,11 +10,35 @@
  * The demands are saved, and are passed on over each new link, also to other sites. They hold only for the cluster id
  * with which they were saved, so a cluster that `gramme restore` has made accepts files of different moments.
  */
+
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import type { Timer } from '../ports/clock.ts';
 import type { Link } from './bus/link.ts';
 import { STAMPS } from './bus/messages.ts';
-import type { Cluster, ClusterDeps } from './cluster.ts';
+import type { Peers } from './bus/peers.ts';
+import type { ClusterDeps } from './cluster-deps.ts';
+import type { Contact } from './contact.ts';
+import type { ClusterEvents } from './events/cluster-events.ts';
+import type { MessageHandlers } from './events/message-handlers.ts';
+import type { OtherSites } from './events/other-sites.ts';
+import type { Membership } from './membership/membership.ts';
+import type { Ring } from './membership/ring-state.ts';
+import type { AntiEntropy } from './repair/anti-entropy.ts';
+import type { HintedHandoff } from './repair/hinted-handoff.ts';
+
+/** The part of `Cluster` that the check of outdated files uses. */
+interface ClusterView {
+  readonly messages: MessageHandlers;
+  readonly events: ClusterEvents;
+  readonly membership: Membership;
+  readonly self: string;
+  readonly contact: Contact;
+  readonly repair: AntiEntropy;
+  readonly hints: HintedHandoff;
+  readonly peers: Peers;
+  readonly otherSites: OtherSites;
+  readonly ring: Ring;
+}
 
 /** A save that nobody waits for may be put off by this many ms. A raise also covers the collections of that period. */
 const SAVE_MS = 2000;
@@ -31,10 +55,10 @@ export class OutdatedFiles {
   private saveAt = Number.POSITIVE_INFINITY;
   private timer: Timer | null = null;
   private failedSaves = 0;
-  private readonly cluster: Cluster;
+  private readonly cluster: ClusterView;
   private readonly deps: ClusterDeps;
 
-  constructor(cluster: Cluster, deps: ClusterDeps) {
+  constructor(cluster: ClusterView, deps: ClusterDeps) {
     this.cluster = cluster;
     this.deps = deps;
     const { clusterId, demands } = deps.store.identity;

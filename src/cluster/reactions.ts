@@ -3,12 +3,14 @@
  * periodic check (`sweep`). The order of the reactions matters and they belong to several folders, so they are all
  * listed in this file.
  */
+
 import { REFETCHING, STARVED } from '../base/errors.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { isPortClosed } from './bus/dialer.ts';
 import type { Peer } from './bus/peers.ts';
 import type { Stall } from './bus/waiting-clocks.ts';
-import type { Cluster, ClusterDeps } from './cluster.ts';
+import type { Cluster } from './cluster.ts';
+import type { ClusterDeps } from './cluster-deps.ts';
 
 /** The interval between deliveries of hints, in ms. */
 const HINTS_MS = 200;

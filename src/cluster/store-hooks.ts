@@ -1,10 +1,41 @@
 /** What the store asks of a cluster, and tells it. A node without peers has none of these hooks. */
+
 import { Outbox } from '../store/journal/outbox.ts';
 import type { RemovalRules } from '../store/keyspace/removal-rules.ts';
 import type { Store } from '../store/store.ts';
-import type { Cluster } from './cluster.ts';
+import type { Peers } from './bus/peers.ts';
+import type { ClusterOptions } from './cluster-deps.ts';
+import type { Groups } from './consensus/groups.ts';
+import type { Contact } from './contact.ts';
+import type { OtherSites } from './events/other-sites.ts';
+import type { LockTable } from './leases/lock-table.ts';
+import type { NodeStatus } from './node-status.ts';
+import type { AntiEntropy } from './repair/anti-entropy.ts';
+import type { MerkleTrees } from './repair/merkle-trees.ts';
+import type { FanOut } from './replication/fan-out.ts';
+import type { ReadCoordinator } from './replication/read-coordinator.ts';
+import type { Replicator } from './replication/replicator.ts';
+import type { UncommittedWrites } from './replication/uncommitted.ts';
 
-export function hookIntoStore(store: Store, cluster: Cluster): void {
+/** The part of `Cluster` that the store's hooks call. */
+interface ClusterView {
+  readonly reads: ReadCoordinator;
+  readonly trees: MerkleTrees;
+  readonly repair: AntiEntropy;
+  readonly uncommitted: UncommittedWrites;
+  readonly fanOut: FanOut;
+  readonly groups: Groups;
+  readonly locks: LockTable;
+  readonly status: NodeStatus;
+  readonly peers: Peers;
+  readonly replicator: Replicator;
+  readonly options: ClusterOptions;
+  readonly otherSites: OtherSites;
+  readonly contact: Contact;
+  flushWrites(): void;
+}
+
+export function hookIntoStore(store: Store, cluster: ClusterView): void {
   const { reads, trees, repair, uncommitted, fanOut, groups } = cluster;
   store.damage.listen({
     copiesOf: (place) => reads.copiesOf(place),
@@ -32,7 +63,7 @@ function runOnCommit(effects: readonly (() => void)[] | null): (isCommitted: boo
 }
 
 /** Which keys this node may remove by itself. They hold only once the cluster knows of its other sites. */
-export function removalRulesOf(store: Store, cluster: Cluster): RemovalRules {
+export function removalRulesOf(store: Store, cluster: ClusterView): RemovalRules {
   const { locks, status, peers, replicator, options } = cluster;
   return {
     mayRemove: (slot) => {

@@ -2,14 +2,23 @@
  * Applies the `tls-*` directives to all ports of a server: those for clients, the cluster bus and the bus between
  * sites. New settings are loaded for all ports before any port uses them, so a bad file changes nothing.
  */
+
 import { GrammeError } from '../base/errors.ts';
 import type { Bus } from '../cluster/bus/bus.ts';
+import type { Config } from '../config/config.ts';
 import { busTls, siteTls, tlsOptions } from '../config/tls-options.ts';
+import type { Clock } from '../ports/clock.ts';
 import { FailedHandshakes } from '../ports/failed-handshakes.ts';
-import type { CertificateFacts, Connection, Listener, ListenOptions } from '../ports/transport.ts';
-import type { ServerDeps } from './server.ts';
+import type { Log } from '../ports/log.ts';
+import type { CertificateFacts, Connection, Listener, ListenOptions, Transport } from '../ports/transport.ts';
 
-type Deps = Pick<ServerDeps, 'config' | 'transport' | 'clock' | 'log'>;
+/** The part of `ServerDeps` that the ports use. */
+interface Deps {
+  readonly transport: Transport;
+  readonly config: Config;
+  readonly clock: Clock;
+  readonly log: Log;
+}
 
 export class TlsPorts {
   /** The certificate that the ports present, or null if no port speaks TLS. */

@@ -13,6 +13,7 @@
  * another site made after it was forgotten, or runs on outdated files (`cluster/outdated-files.ts`). A new node of such a
  * site is linked only after an earlier member has named it.
  */
+
 import { type ByteReader, type ByteWriter, readList, writeList } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
 import { BYTE_DATABASES } from '../base/limits.ts';
@@ -24,7 +25,7 @@ import type { SiteDeps } from './deps.ts';
 import { FirstMeeting } from './first-meeting.ts';
 import { ASK_ADMISSION, ASK_SITE_FACTS, SITE_TIMEOUT_MS } from './messages.ts';
 import type { RemoteNode } from './remote-site.ts';
-import type { SiteLinks } from './site-links.ts';
+import type { SiteBus } from './site-bus.ts';
 import {
   highestFloors,
   MAX_SITES,
@@ -35,6 +36,13 @@ import {
   writeEntries,
   writeEntry,
 } from './site-list.ts';
+
+/** The part of `SiteLinks` that admission uses. */
+interface LinksView {
+  readonly bus: SiteBus;
+  ownEntry(): SiteEntry | null;
+  onAdmitted(node: RemoteNode, siteId: string): void;
+}
 
 const MAX_DEFINITIONS = 1 << 20;
 
@@ -66,10 +74,10 @@ export class OwnSiteError extends Error {}
 export class Admission {
   private readonly deps: SiteDeps;
   private readonly rpc: Rpc;
-  private readonly links: SiteLinks;
+  private readonly links: LinksView;
   private readonly firstMeeting: FirstMeeting;
 
-  constructor(deps: SiteDeps, firstMeeting: FirstMeeting, links: SiteLinks) {
+  constructor(deps: SiteDeps, firstMeeting: FirstMeeting, links: LinksView) {
     this.deps = deps;
     this.firstMeeting = firstMeeting;
     this.rpc = links.bus.rpc;

@@ -11,12 +11,21 @@
  * The wait succeeds only if the responding members together coordinate all partitions, and none of them considers a
  * member healthy that was left out.
  */
+
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { readField } from '../ring/layout.ts';
 import type { SiteDeps } from './deps.ts';
 import { ASK_CAUGHT_UP, ASK_DELIVERY, MEMBER_MS, SITE_TIMEOUT_MS } from './messages.ts';
 import { hasPartition, type PartitionBits, type RemoteSite } from './remote-site.ts';
-import type { SiteLinks } from './site-links.ts';
+import type { Resync } from './resync.ts';
+import type { SiteBus } from './site-bus.ts';
+
+/** The part of `SiteLinks` that delivery uses. */
+interface LinksView {
+  readonly bus: SiteBus;
+  readonly resync: Resync;
+  deliveredUpTo(site: RemoteSite, dirtyFlagsOnly?: boolean): number;
+}
 
 /** The interval at which a waiting node checks its condition, in ms. `RETRY_MS` is the pause between attempts. */
 const POLL_MS = 5;
@@ -32,9 +41,9 @@ export interface WaitLimit {
 
 export class Delivery {
   private readonly deps: SiteDeps;
-  private readonly links: SiteLinks;
+  private readonly links: LinksView;
 
-  constructor(deps: SiteDeps, links: SiteLinks) {
+  constructor(deps: SiteDeps, links: LinksView) {
     this.deps = deps;
     this.links = links;
     deps.cluster.rpc.on(ASK_CAUGHT_UP, (_, r, w) => this.onCaughtUp(r, w));

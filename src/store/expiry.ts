@@ -18,11 +18,13 @@
  * seconds behind and delay clients' writes.
  */
 
+import type { Scheduler } from '../background/scheduler.ts';
 import type { Task } from '../background/task.ts';
 import { assert } from '../base/assert.ts';
 import { EXPIRE_LOOK_MS, EXPIRE_STEP_KEYS } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
+import type { NodeTime } from '../causality/node-time.ts';
 import { isItem } from '../crdt/core/kinds.ts';
 import type { KeyState } from '../crdt/state/state.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
@@ -35,10 +37,18 @@ import { type Database, type KeyPlace, NO_LEAVES } from './keyspace/database.ts'
 import { pageOf, withLeaves } from './leaf-walks.ts';
 import { NOT_PACKED } from './memory/slab.ts';
 import type { StoredKey } from './memory/stored-key.ts';
-import type { Store } from './store.ts';
 import { expireFields, refOf } from './write/collections.ts';
 import { exceedsShare } from './write/key-size-limit.ts';
 import type { WritableKeyspace } from './write/writable-keyspace.ts';
+
+/** The part of `Store` that expiry uses. */
+interface StoreView {
+  readonly keys: WritableKeyspace;
+  readonly engine: Engine;
+  readonly keyCache: KeyCache;
+  readonly time: NodeTime;
+  readonly scheduler: Scheduler;
+}
 
 /** The shortest wait in ms before an expired key is checked again, if this node can't remove the key yet. */
 const AGAIN_MS = 1000;
@@ -84,7 +94,7 @@ export class Expiry {
   private readonly clock: Clock;
   private readonly log: Log;
 
-  constructor(store: Pick<Store, 'keys' | 'engine' | 'keyCache' | 'scheduler' | 'time'>, log: Log) {
+  constructor(store: StoreView, log: Log) {
     this.keys = store.keys;
     this.engine = store.engine;
     this.keyCache = store.keyCache;

@@ -1,12 +1,22 @@
 /**
  * Lets background work read a collection that may be larger than memory, by loading only the leaves that it reaches.
  */
+
+import type { Scheduler } from '../background/scheduler.ts';
 import type { Entry } from '../crdt/core/entry.ts';
 import { KeyState } from '../crdt/state/state.ts';
 import { headOf, isOversized, OVERSIZED, withoutLeaves } from './disk/batch-loads.ts';
+import type { KeyCache } from './disk/key-cache.ts';
 import { LEAVES_ON_DEMAND, MISS } from './keyspace/command-scope.ts';
 import type { KeyPlace } from './keyspace/database.ts';
-import type { Store } from './store.ts';
+import type { WritableKeyspace } from './write/writable-keyspace.ts';
+
+/** The part of `Store` that a walk uses. */
+interface StoreView {
+  readonly keys: WritableKeyspace;
+  readonly keyCache: KeyCache;
+  readonly scheduler: Scheduler;
+}
 
 /** A page ends at this many entries, or at this many bytes. */
 const PAGE_ENTRIES = 512;
@@ -17,7 +27,7 @@ const PAGE_BYTES = 256 * 1024;
  * it must change nothing before it has all its leaves.
  */
 export async function withLeaves<T>(
-  { keys, keyCache }: Pick<Store, 'keys' | 'keyCache'>,
+  { keys, keyCache }: Omit<StoreView, 'scheduler'>,
   place: KeyPlace,
   use: (state: KeyState) => T,
 ): Promise<T> {
@@ -73,7 +83,7 @@ export function pageOf(state: KeyState, from: string, to: string): Page {
  * @param check is called with the state before each page is read
  */
 export async function* pagesOf(
-  store: Store,
+  store: StoreView,
   place: KeyPlace,
   from: string,
   to: string,

@@ -16,18 +16,33 @@
 import { assert } from '../base/assert.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
+import type { NodeTime } from '../causality/node-time.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import type { Timers } from '../ports/clock.ts';
 import { changeRows, type Engine, isDiskFull, type RowName } from '../ports/engine.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import { KeyMove } from '../ring/key-move.ts';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
+import type { Checkpointer } from './disk/checkpointer.ts';
+import type { KeyCache } from './disk/key-cache.ts';
 import { readPage } from './disk/pages.ts';
 import { decodeRow, type RowsMeta, readOutline } from './disk/rows.ts';
 import { listOfGroupedRows } from './group-list.ts';
+import type { Journal } from './journal/journal.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
 import { CHECKPOINTING, DIRTY, type StoredKey } from './memory/stored-key.ts';
-import type { Store } from './store.ts';
+import type { WritableKeyspace } from './write/writable-keyspace.ts';
+
+/** The part of `Store` that a move of keys uses. */
+interface StoreView {
+  readonly engine: Engine;
+  readonly keys: WritableKeyspace;
+  readonly time: NodeTime;
+  readonly checkpointer: Checkpointer;
+  readonly keyCache: KeyCache;
+  readonly journal: Journal;
+  placeOf(db: Database, key: string): KeyPlace;
+}
 
 /** The name of the stored value with the list by which the rows are placed, or during a move a JSON array of both. */
 const META = 'rows.groups';
@@ -57,7 +72,7 @@ export async function placeReplacedRows(engine: Engine): Promise<void> {
 }
 
 /** Yields the names of the rows in the slots that keys may leave. `isLast` marks the last page of a range of slots. */
-export async function* pagesOfNames({ engine, keys }: Store, move: KeyMove) {
+export async function* pagesOfNames({ engine, keys }: StoreView, move: KeyMove) {
   const ranges = move.sourceSlots?.map((slot) => [slot, slot + 1].map(firstPositionOfSlot)) ?? [[0, POSITIONS]];
   for (const db of (await engine.isEmpty()) ? [] : keys.databases)
     for (const [from, end] of ranges)
@@ -70,7 +85,7 @@ export async function* pagesOfNames({ engine, keys }: Store, move: KeyMove) {
 
 /** Returns the names of those rows that count as keys, which tombstones do not. */
 export async function liveKeysOf(
-  { engine, keys }: Store,
+  { engine, keys }: StoreView,
   db: Database,
   some: readonly RowName[],
 ): Promise<Set<string>> {
@@ -95,7 +110,7 @@ export class Regrouper {
   isStalled = false;
   /** Called in the step in which the keyspace switches lists, with the partitions that have lost or gained keys. */
   readonly onSwitch: ((partitions: ReadonlySet<number>) => void)[] = [];
-  private readonly store: Store;
+  private readonly store: StoreView;
   private readonly timers: Timers;
   private readonly changedPartitions = new Set<number>();
   /** The number of running calls of `whileSteady`. */
@@ -104,7 +119,7 @@ export class Regrouper {
   private switchedAt = 0;
   private isStopped = false;
 
-  constructor(store: Store, timers: Timers) {
+  constructor(store: StoreView, timers: Timers) {
     this.store = store;
     this.timers = timers;
   }

@@ -5,25 +5,40 @@
  * The scrub runs after each start and once a day. A small file is scrubbed before the server accepts clients. The
  * upgrade of rows from 0.3.0 or older starts only after the scrub has found the file's structure sound.
  */
+
+import type { Scheduler } from '../background/scheduler.ts';
 import { BYTE_DATABASES, SCRUB_MS, SCRUB_PAGE_ROWS } from '../base/limits.ts';
 import { tunable } from '../base/tunable.ts';
 import type { LeafRows } from '../crdt/state/encoding.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
-import type { KeyRow } from '../ports/engine.ts';
+import type { Engine, KeyRow } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { POSITIONS } from '../ring/position.ts';
+import type { Checkpointer } from './disk/checkpointer.ts';
+import type { Damage } from './disk/damage.ts';
 import { isMisplaced } from './disk/damage.ts';
+import type { KeyCache } from './disk/key-cache.ts';
 import { decodeLeaf, isLeafRow } from './disk/leaf-rows.ts';
 import { entryPages, readRange } from './disk/pages.ts';
 import { decodeRow, readEntries, readWithoutLeaves } from './disk/rows.ts';
 import type { Database } from './keyspace/database.ts';
-import type { Store } from './store.ts';
+import type { Regrouper } from './regroup.ts';
+import type { WritableKeyspace } from './write/writable-keyspace.ts';
+
+/** The part of `Store` that a scrub uses. */
+interface Deps {
+  readonly engine: Engine;
+  readonly damage: Damage;
+  readonly keys: WritableKeyspace;
+  readonly keyCache: KeyCache;
+  readonly regrouper: Regrouper;
+  readonly scheduler: Scheduler;
+  readonly checkpointer: Checkpointer;
+}
 
 /** The interval in ms at which damaged keys are requested from other replicas, and the most keys in each round. */
 const HEAL_MS = 1000;
 const HEAL_KEYS = tunable('scrub-heal-keys', 256, 1);
-
-type Deps = Pick<Store, 'engine' | 'keys' | 'keyCache' | 'checkpointer' | 'damage' | 'scheduler' | 'regrouper'>;
 
 export class Scrub {
   /** The number of passes that have ended, including failed passes. */

@@ -213,3 +213,5 @@ export class ToolConnection {
     if (this.waiting.length <= this.probes) this.socket.unref();
   }
 }
+
+export type Call = ToolConnection['call'];

@@ -2,13 +2,14 @@
  * Implements `gramme group add|remove`, and describes a change of the list of key groups for `gramme status` and the
  * console.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { listOf, nodeCommand, pairs, printLine, sayJson, size, withNode } from '../client/node-options.ts';
 import { prefixWord } from './group-advice.ts';
-import type { WaitOptions } from './plan.ts';
 import type { GroupChange } from './status-model.ts';
+import type { WaitOptions } from './wait-options.ts';
 
 /** How often the progress of a change is read, and how often it is printed within one step, in ms. */
 const POLL_MS = 50;

@@ -5,9 +5,9 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { listOf, pairs, printLine, printProgress, sayJson, type Target, withNode } from '../client/node-options.ts';
-import type { WaitOptions } from './plan.ts';
 import { clusterStatus } from './status.ts';
 import { QUORUM_SETTINGS, reasonsNotToStop, type StopReason } from './stop-reasons.ts';
+import type { WaitOptions } from './wait-options.ts';
 
 /** The timeout for each reply of a node, and the pause between two checks, in ms. */
 const ANSWER_MS = 3000;

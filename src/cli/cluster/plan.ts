@@ -1,4 +1,5 @@
 /** `gramme plan|commit|leave|repair`: the commands that change the ring or repair its replicas. */
+
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SingleBar } from 'cli-progress';
 import { pushAll } from '../../base/lists.ts';
@@ -6,6 +7,7 @@ import { shortId } from '../../status/health.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import { infoFields, listOf, pairs, print, printLine, sayJson, type Target, withNode } from '../client/node-options.ts';
 import { clusterStatus } from './status.ts';
+import type { WaitOptions } from './wait-options.ts';
 
 /** How often the progress of a transfer is read, in ms. */
 const POLL_MS = 250;
@@ -24,12 +26,6 @@ export async function plan(target: Target & { remove?: string[] }): Promise<void
     if (target.json) sayJson({ change: true, ...rest, nodes: listOf(nodes) });
     else printLine(`${text}\n\nrun 'gramme commit' on this node to apply it`);
   });
-}
-
-export interface WaitOptions extends Target {
-  wait?: boolean;
-  /** How long to wait, in seconds. */
-  timeout?: number;
 }
 
 /**

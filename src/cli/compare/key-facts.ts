@@ -4,14 +4,15 @@
  * A value is read in pages with the ordinary commands of its type, and no page is kept. A digest does not depend on how
  * the server stores or prints the value, nor on the order in which it lists the members of a set or hash.
  */
+
 import { createHash, type Hash } from 'node:crypto';
 import { BLOOM, DOCUMENT, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { DamagedHllError, HyperLogLog, MAX_HLL_BYTES } from '../../crdt/strings/hyperloglog.ts';
 import { FRAME_BYTES } from '../../rdb/encoding.ts';
 import { headerOf, readHeader } from '../../rdb/filters.ts';
-import type { Reply } from '../client/connection.ts';
+import type { Call, Reply } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
-import { type Call, deadlinesOf, LENGTHS, rankedPages, scanPages, streamPages } from '../migrate/large-values.ts';
+import { deadlinesOf, LENGTHS, rankedPages, scanPages, streamPages } from '../migrate/large-values.ts';
 import { PageSize } from '../migrate/page-size.ts';
 import { hasMessage, pendingPages } from '../migrate/stream-groups.ts';
 

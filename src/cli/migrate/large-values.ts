@@ -18,7 +18,8 @@ import { readHeader, writeLayers } from '../../rdb/filters.ts';
 import { nodesOf, writeNode } from '../../rdb/stream-nodes.ts';
 import { type ProducerFacts, unlessUnused, writeStreamEnd, writeTime } from '../../rdb/streams.ts';
 import { RDB } from '../../rdb/values.ts';
-import { isUnknownCommand, type Reply, type ToolConnection } from '../client/connection.ts';
+import type { Call } from '../client/connection.ts';
+import { isUnknownCommand, type Reply } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { writeElement } from './key-parts.ts';
@@ -35,8 +36,6 @@ export const LENGTHS: Readonly<Record<string, string>> = {
   hash: 'HLEN',
   stream: 'XLEN',
 };
-
-export type Call = ToolConnection['call'];
 
 export type DumpedValue = Pick<SnapshotKey, 'version' | 'whyNoProducers' | 'rewound'> & { value: Buffer };
 

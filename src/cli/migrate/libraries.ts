@@ -1,7 +1,15 @@
 /** Reads a server's libraries of functions, and copies their changes. */
+
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { pairs, printProgress } from '../client/node-options.ts';
-import type { TargetWriter } from './target-writer.ts';
+import type { Pipeline } from './pipeline.ts';
+
+/** The part of `TargetWriter` through which libraries are copied. */
+interface LibraryTarget {
+  readonly pipeline: Pipeline;
+  reportFailure(what: string, why: string): void;
+  library(code: string, replaces: boolean): Promise<void>;
+}
 
 /** The code of each library, by its name. */
 export type Libraries = Map<string, string>;
@@ -25,7 +33,7 @@ export async function readLibraries(
 }
 
 /** Changes at the target what differs between two readings of the source's libraries. */
-export async function copyLibraries(targetWriter: TargetWriter, before: Libraries, after: Libraries): Promise<void> {
+export async function copyLibraries(targetWriter: LibraryTarget, before: Libraries, after: Libraries): Promise<void> {
   const { pipeline } = targetWriter;
   const remove = async (name: string) => {
     const reply = await pipeline.ask('FUNCTION', 'DELETE', name);

@@ -1,4 +1,5 @@
 /** Splits a JSON document or Bloom filter that is too large for one command into parts (see `key-parts`). */
+
 import { ByteReader, encode, TruncatedError } from '../../base/bytes.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { BLOOM, DOCUMENT } from '../../crdt/core/kinds.ts';
@@ -7,7 +8,7 @@ import { readDocument, writeDocument } from '../../rdb/documents.ts';
 import { type DumpedFilter, headerOf, readFilter } from '../../rdb/filters.ts';
 import { readModuleType } from '../../rdb/modules.ts';
 import { RDB } from '../../rdb/values.ts';
-import type { KeyParts, PartRules } from './key-parts.ts';
+import type { KeyParts, PartRules } from './part-rules.ts';
 import { inBatches, WORD_BYTES } from './target-limits.ts';
 
 export function partsOfModuleValue(value: Buffer, rules: PartRules): KeyParts {

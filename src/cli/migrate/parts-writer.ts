@@ -11,7 +11,7 @@
 import { randomBytes } from 'node:crypto';
 import { slotOf } from '../../ring/slots.ts';
 import type { Reply } from '../client/connection.ts';
-import type { KeyParts } from './key-parts.ts';
+import type { KeyParts } from './part-rules.ts';
 import type { Pipeline } from './pipeline.ts';
 import { bytesOfCommand, type Limit } from './target-limits.ts';
 

@@ -10,8 +10,9 @@ import { DOCUMENT, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { writeDocument } from '../../rdb/documents.ts';
 import { RDB_VERSION, writeString } from '../../rdb/encoding.ts';
 import { RDB } from '../../rdb/values.ts';
+import type { Call } from '../client/connection.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
-import { type Call, deadlinesOf, elementsIn, encodePage, joinPages } from './large-values.ts';
+import { deadlinesOf, elementsIn, encodePage, joinPages } from './large-values.ts';
 
 type Found = Pick<SnapshotKey, 'value' | 'version' | 'why'>;
 

@@ -2,12 +2,12 @@
  * Reads the consumer groups of a stream, and makes the commands that turn one state of them into another. Those
  * commands never touch the stream's entries, nor anything that is the same in both states.
  */
+
 import { idText, makeId, type StreamId } from '../../crdt/collections/stream.ts';
 import { shownCount, storedCount, UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
 import { type ConsumerFacts, type GroupFacts, type PendingFacts, withReleased } from '../../rdb/streams.ts';
-import type { Reply } from '../client/connection.ts';
+import type { Call, Reply } from '../client/connection.ts';
 import { listOf } from '../client/node-options.ts';
-import type { Call } from './large-values.ts';
 
 const PAGE_ENTRIES = 2000;
 /** A time of delivery is computed from an idle time, so two readings of it may differ by this many ms. */

@@ -3,15 +3,16 @@
  * cluster's version of the item, and which command adds the item without replacing anything. A string is added as a
  * sibling.
  */
+
 import { formatDouble, parseDouble } from '../../base/double.ts';
 import { hash52 } from '../../base/hash.ts';
 import { decodeParts, idIn, idText } from '../../crdt/collections/stream.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item } from '../../crdt/core/items.ts';
 import { BLOOM, DOCUMENT, HASH, LIST, SET, STREAM, ZSET } from '../../crdt/core/kinds.ts';
-import type { Reply } from '../client/connection.ts';
+import type { Call, Reply } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
-import { type Call, rankedPages } from '../migrate/large-values.ts';
+import { rankedPages } from '../migrate/large-values.ts';
 import { PageSize } from '../migrate/page-size.ts';
 import { idOf } from '../migrate/stream-groups.ts';
 

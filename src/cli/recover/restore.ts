@@ -5,6 +5,7 @@
  * node made after the backup, and new writes must not reuse the dots of those writes. The files are moved into place
  * only after they have been verified and flagged.
  */
+
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
@@ -12,9 +13,9 @@ import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
 import { LOSS_FILE } from '../../platform/os/loss-file.ts';
 import { syncDirectory } from '../../platform/os/replace-file.ts';
 import { systemRandom } from '../../platform/os/system.ts';
-import { syncFile } from '../../platform/sqlite/backup.ts';
 import { SqliteEngine } from '../../platform/sqlite/engine.ts';
 import { JOURNAL } from '../../platform/sqlite/files.ts';
+import { syncFile } from '../../platform/sqlite/sync-file.ts';
 import type { Log } from '../../ports/log.ts';
 import { filesOf, verifiedNodeBackups } from './backup-directory.ts';
 import { copyWritable, refuseIfInUse } from './salvage.ts';

@@ -12,7 +12,12 @@
 import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { MAX_MEMBER_FIELD_CHARS, readField } from '../../ring/layout.ts';
 import { MAX_ORIGINS } from '../../store/identity.ts';
-import type { Hello } from './handshake.ts';
+
+/** The part of a `Hello` by which a link is judged. */
+interface Identity {
+  readonly standing?: Standing;
+  readonly clusterId: string;
+}
 
 /** The reasons for dialling an address: a known node is there, it is a seed, or `CLUSTER MEET` has named it. */
 export const KNOWN_NODE = 0;
@@ -85,14 +90,14 @@ export function decodeStanding(r: ByteReader): Standing {
 }
 
 /** Returns the reason why the two nodes may not have a link, or null if they may. */
-export function whyNoLink(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' | 'stranger' | 'groups' | null {
+export function whyNoLink(dialler: Identity, acceptor: Identity): 'cluster' | 'copy' | 'stranger' | 'groups' | null {
   const haveSameGroups = (dialler.standing?.groups ?? 0) === (acceptor.standing?.groups ?? 0);
   return whyStrangers(dialler, acceptor) ?? (haveSameGroups || mayAdoptList(dialler, acceptor) ? null : 'groups');
 }
 
 /** Returns true if the lists of groups differ only because one node has not taken part in an online change yet. */
-function mayAdoptList(a: Hello, b: Hello): boolean {
-  const stageOf = ({ standing }: Hello) => standing?.listStage ?? 0;
+function mayAdoptList(a: Identity, b: Identity): boolean {
+  const stageOf = ({ standing }: Identity) => standing?.listStage ?? 0;
   const [earlier, later] = stageOf(a) <= stageOf(b) ? [a, b] : [b, a];
   if (stageOf(earlier) === 0 || (stageOf(a) === stageOf(b) && stageOf(a) % 2 === 1)) return false;
   // A cluster never adopts the list of a stranger, or of a copy of itself.
@@ -102,7 +107,7 @@ function mayAdoptList(a: Hello, b: Hello): boolean {
   return later.clusterId !== '' && (joins || merges || a.clusterId === b.clusterId);
 }
 
-function whyStrangers(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' | 'stranger' | null {
+function whyStrangers(dialler: Identity, acceptor: Identity): 'cluster' | 'copy' | 'stranger' | null {
   const [d, a] = [dialler.standing, acceptor.standing];
   const bothBelong = dialler.clusterId !== '' && acceptor.clusterId !== '';
   if (bothBelong && dialler.clusterId === acceptor.clusterId) return null;
@@ -117,13 +122,13 @@ function whyStrangers(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' | 'st
 }
 
 /** Returns true if the two nodes had the same cluster id and era at the time of their handshake. */
-export function arePeers(own: Hello, other: Hello): boolean {
+export function arePeers(own: Identity, other: Identity): boolean {
   if (own.clusterId === '') return false;
   return own.clusterId === other.clusterId && own.standing?.era === other.standing?.era;
 }
 
 /** Compares the clusters of two nodes. The result is negative if the cluster of `a` survives a merge of the two. */
-export function compareClusters(a: Hello, b: Hello): number {
+export function compareClusters(a: Identity, b: Identity): number {
   const byId = a.clusterId < b.clusterId ? -1 : a.clusterId > b.clusterId ? 1 : 0;
   if (byId === 0) return (b.standing?.era ?? 0) - (a.standing?.era ?? 0);
   return (a.standing?.founded ?? 0) - (b.standing?.founded ?? 0) || byId;

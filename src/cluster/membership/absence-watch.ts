@@ -3,9 +3,29 @@
  * `expulsion.ts` with the health of each member, saves the downtime counters so that they survive a restart, and
  * carries out the verdict by publishing a layout (the assignment of partitions to members) without the expelled member.
  */
+
 import { claim } from '../../ring/claim.ts';
+import type { Layout } from '../../ring/layout.ts';
 import { Expulsion, judgeAbsences, type Sighting, seesMajority } from './expulsion.ts';
-import type { Membership, MembershipDeps } from './membership.ts';
+import type { Gossip } from './gossip.ts';
+import type { LastHeard } from './last-heard.ts';
+import type { MembershipDeps } from './membership-deps.ts';
+import type { MembershipStorage } from './membership-storage.ts';
+import type { Ring } from './ring-state.ts';
+
+/** The part of `Membership` that the watch uses. */
+interface MembershipView {
+  readonly ring: Ring;
+  readonly gossip: Gossip;
+  readonly isExpelled: boolean;
+  readonly self: string;
+  readonly lastHeard: LastHeard;
+  readonly storage: MembershipStorage;
+  hasExpelled(id: string): boolean;
+  advance(layout: Layout, n?: number): void;
+  expel(id: string, by: string): void;
+  holdsKeys(id: string): boolean;
+}
 
 /** The interval at which the members' downtime counters are saved, in ms. */
 const ABSENCES_MS = 60_000;
@@ -14,7 +34,7 @@ const EXPELLED_MS = 3000;
 
 export class AbsenceWatch {
   private readonly deps: MembershipDeps;
-  private readonly membership: Membership;
+  private readonly membership: MembershipView;
   readonly expulsion = new Expulsion();
   private savedAt = 0;
   /** The ids of overdue members that cannot be expelled and have been logged as such, so that each is logged once. */
@@ -22,7 +42,7 @@ export class AbsenceWatch {
   /** The hash of a layout that contains an expelled node, and when this node noticed that, in monotonic ms. */
   private staleLayout: { hash: number; at: number } | null = null;
 
-  constructor(deps: MembershipDeps, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: MembershipView) {
     this.deps = deps;
     this.membership = membership;
   }

@@ -12,12 +12,21 @@
  *   member that enters the new era first applies the lifted floors, in case it has missed a flush.
  * - While a node changes its cluster or its era, it has no links to other nodes.
  */
+
 import { assert } from '../../base/assert.ts';
 import { type Charter, newCharter } from '../../store/identity.ts';
 import type { Link } from '../bus/link.ts';
 import { compareClusters } from '../bus/link-policy.ts';
 import { seedsText } from '../discovery/seeds.ts';
-import type { Membership, MembershipDeps } from './membership.ts';
+import type { MembershipDeps } from './membership-deps.ts';
+import type { Ring } from './ring-state.ts';
+
+/** The part of `Membership` that a merge uses. */
+interface MembershipView {
+  readonly ring: Ring;
+  readonly isMember: boolean;
+  forgetCluster(): Promise<void>;
+}
 
 /** The flush floor of a database in which no flush is in effect. */
 const NO_FLOOR = 0;
@@ -26,24 +35,13 @@ const ANY_AGE = 0;
 /** The cluster id in the HELLO of a node that belongs to no cluster. */
 const NO_CLUSTER = '';
 
-/** Neutralizes this node's past flushes and library deletions, which could otherwise delete other nodes' data. */
-export interface ClusterPast {
-  /**
-   * Applies the flush floors in `first`, and then resets all floors to zero. Resolves with the floors as they were
-   * before the reset, indexed by database.
-   */
-  liftFloors(first?: readonly number[]): Promise<number[]>;
-  /** Forgets which function libraries were deleted, and lets other nodes' libraries win over this node's. */
-  yieldFunctions(): Promise<void>;
-}
-
 export class ClusterMerge {
   /** True while this node changes its cluster or its era. The bus is suspended for that time. */
   isChanging = false;
   private readonly deps: MembershipDeps;
-  private readonly membership: Membership;
+  private readonly membership: MembershipView;
 
-  constructor(deps: MembershipDeps, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: MembershipView) {
     this.deps = deps;
     this.membership = membership;
   }

@@ -6,7 +6,7 @@
  * Each start of a node is a numbered *session*. A node is *superseded* when its peers know a later session of it, which
  * means that either a duplicate is running or the node's disk was rolled back.
  */
-import type { MembershipDeps } from './membership.ts';
+import type { MembershipDeps } from './membership-deps.ts';
 
 /** Two reports of a later session count as the same incident if they are at most this many ms apart. */
 const SUPERSEDED_MS = 60_000;

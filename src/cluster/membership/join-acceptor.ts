@@ -4,14 +4,37 @@
  * to members). If the joining node has `cluster-auto-join yes`, this node also commits a layout that includes it. A
  * node that has lost its disk takes the place of the member that it used to be (see `member-replacement.ts`).
  */
+
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Timer } from '../../ports/clock.ts';
 import { claiming } from '../../ring/claim.ts';
+import type { Layout, Member } from '../../ring/layout.ts';
 import { canonicalMembers } from '../../ring/layout.ts';
 import type { Peer } from '../bus/peers.ts';
+import type { AddressBook } from '../discovery/address-book.ts';
+import type { ClusterMerge } from './cluster-merge.ts';
 import { type JoinRequest, readRequest, writeAnswer } from './join-message.ts';
+import type { LastHeard } from './last-heard.ts';
 import { othersHaveAll, predecessorOf, SILENT_MS } from './member-replacement.ts';
-import type { Membership, MembershipDeps } from './membership.ts';
+import type { MembershipDeps } from './membership-deps.ts';
+import type { Ring } from './ring-state.ts';
+
+/** The part of `Membership` that the acceptor uses. */
+export interface AcceptorView {
+  readonly ring: Ring;
+  readonly isExpelled: boolean;
+  readonly clusterMerge: ClusterMerge;
+  readonly isMember: boolean;
+  readonly addressBook: AddressBook;
+  readonly self: string;
+  readonly lastHeard: LastHeard;
+  hasExpelled(id: string): boolean;
+  isLeaving(id: string): boolean;
+  lacksMajority(lost?: readonly string[]): boolean;
+  memberOf(id: string): Member | null;
+  expel(id: string, by: string): void;
+  advance(layout: Layout, n?: number): void;
+}
 
 /** Nodes whose join requests arrive within this many ms are added in a single layout change. */
 const JOIN_BATCH_MS = 150;
@@ -23,7 +46,7 @@ const DEFAULT_HOST = /^(127\.0\.0\.1|\[::1\]):/;
 
 export class JoinAcceptor {
   private readonly deps: MembershipDeps;
-  private readonly membership: Membership;
+  private readonly membership: AcceptorView;
   private readonly joiners = new Map<string, JoinRequest>();
   /** For each joining node with the same stable name as a member: the monotonic time of its first request, in ms. */
   private readonly askedAt = new Map<string, number>();
@@ -31,7 +54,7 @@ export class JoinAcceptor {
   /** The timer for the next batch of joining nodes. It stays set until that batch's layout has been computed. */
   private timer: Timer | null = null;
 
-  constructor(deps: MembershipDeps, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: AcceptorView) {
     this.deps = deps;
     this.membership = membership;
   }

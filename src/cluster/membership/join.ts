@@ -11,6 +11,7 @@
  * This file also handles all links to *strangers*: nodes that are not in this node's cluster, or are in another era of
  * it (`cluster/bus/link-policy`). Such a link carries no keys, and JOIN is its only RPC.
  */
+
 import { ByteReader } from '../../base/bytes.ts';
 import { claim } from '../../ring/claim.ts';
 import type { Member } from '../../ring/layout.ts';
@@ -20,9 +21,19 @@ import { compareClusters } from '../bus/link-policy.ts';
 import { ANSWER, CALL, GOSSIP, RING } from '../bus/messages.ts';
 import { Peer } from '../bus/peers.ts';
 import { ASK_JOIN, Rpc } from '../bus/rpc.ts';
-import { ADDRESS_IN_USE, JoinAcceptor } from './join-acceptor.ts';
+import { type AcceptorView, ADDRESS_IN_USE, JoinAcceptor } from './join-acceptor.ts';
 import { type JoinAnswer, type JoinRequest, readAnswer, writeRequest } from './join-message.ts';
-import type { Membership, MembershipDeps } from './membership.ts';
+import type { MembershipDeps } from './membership-deps.ts';
+import type { RingState } from './ring-state.ts';
+
+/** The part of `Membership` that a joining node uses. */
+interface MembershipView extends AcceptorView {
+  readonly clusterId: string;
+  onLinkUp(link: Link): void;
+  onFrame(link: Link, kind: number, buf: Buffer, start: number, end: number): void;
+  onRingFrame(other: RingState, from: string): void;
+  stayOut(why: string, advice: string): void;
+}
 
 /** How long nodes without a cluster wait for unreachable seeds before they found a cluster without them, in ms. */
 const FOUND_AFTER_MS = 3000;
@@ -58,7 +69,7 @@ export class Join {
   /** The last logged reason why this node is waiting to join, or '' if none has been logged. */
   waitReason = '';
   private readonly deps: MembershipDeps;
-  private readonly membership: Membership;
+  private readonly membership: MembershipView;
   private readonly joinAcceptor: JoinAcceptor;
   private readonly strangers = new Map<string, Stranger>();
   /** The RPC endpoint for links to nodes outside the cluster, in both directions. */
@@ -71,7 +82,7 @@ export class Join {
   private nextAsk = 0;
   private waitLoggedAt = 0;
 
-  constructor(deps: MembershipDeps, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: MembershipView) {
     this.deps = deps;
     this.membership = membership;
     this.startedAt = deps.clock.monotonic();

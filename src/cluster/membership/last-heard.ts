@@ -2,20 +2,32 @@
  * Tracks each node's last sign of life, whether it came directly or as a newer heartbeat through gossip. This lets a
  * node know that a peer is alive even when it cannot reach that peer itself.
  */
+
 import { isNewer } from './expulsion.ts';
 import type { Facts } from './gossip.ts';
-import type { Membership, MembershipDeps } from './membership.ts';
+import type { MembershipDeps } from './membership-deps.ts';
+import type { Ring } from './ring-state.ts';
+
+/** The part of `Membership` that this record uses. */
+interface MembershipView {
+  readonly self: string;
+  readonly startedAt: number;
+  readonly ring: Ring;
+  knownNodes(): { id: string; facts: Facts }[];
+  hasExpelled(id: string): boolean;
+  holdsKeys(id: string): boolean;
+}
 
 /** A node that is not a member counts as running for this many ms after gossip last brought a heartbeat of it. */
 const OUTSIDER_MS = 10_000;
 
 export class LastHeard {
   private readonly deps: MembershipDeps;
-  private readonly membership: Membership;
+  private readonly membership: MembershipView;
   /** For each node of this cluster: its latest gossiped facts, and when they arrived, in monotonic ms. */
   private readonly news = new Map<string, { pulse: Facts; at: number }>();
 
-  constructor(deps: MembershipDeps, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: MembershipView) {
     this.deps = deps;
     this.membership = membership;
   }

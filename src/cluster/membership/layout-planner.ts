@@ -9,8 +9,22 @@ import { atOnce, type Work } from '../../base/time-slices.ts';
 import { claiming } from '../../ring/claim.ts';
 import type { Layout, Member } from '../../ring/layout.ts';
 import { type Plan, plan as planMoves } from '../../ring/plan.ts';
+import type { Facts, Gossip } from './gossip.ts';
 import { effectiveMark } from './gossip.ts';
-import type { Membership, MembershipDeps } from './membership.ts';
+import type { MembershipDeps } from './membership-deps.ts';
+import type { Ring } from './ring-state.ts';
+
+/** The part of `Membership` that the planner uses. */
+interface MembershipView {
+  readonly ring: Ring;
+  readonly gossip: Gossip;
+  knownNodes(): { id: string; facts: Facts }[];
+  memberOf(id: string): Member | null;
+  holdsKeys(id: string): boolean;
+  isGone(id: string): boolean;
+  expel(id: string, by: string): void;
+  advance(layout: Layout, n?: number): void;
+}
 
 export interface Planned {
   next: Layout;
@@ -23,11 +37,11 @@ function isSameMember(a: Member, b: Member): boolean {
 
 export class LayoutPlanner {
   private readonly deps: MembershipDeps;
-  private readonly membership: Membership;
+  private readonly membership: MembershipView;
   /** The last result of `plan`. */
   private planned: Planned | null = null;
 
-  constructor(deps: MembershipDeps, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: MembershipView) {
     this.deps = deps;
     this.membership = membership;
     deps.store.scheduler.tasks.layout.backlog = () => 2 * CATCHING_UP;

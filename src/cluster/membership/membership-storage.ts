@@ -5,16 +5,31 @@
  */
 
 import { ByteReader } from '../../base/bytes.ts';
+import type { AddressBook } from '../discovery/address-book.ts';
 import { seedsText } from '../discovery/seeds.ts';
+import type { Expulsion } from './expulsion.ts';
+import type { Gossip } from './gossip.ts';
 import { type Entry, effectiveMark } from './gossip.ts';
-import type { Membership, MembershipDeps } from './membership.ts';
+import type { MembershipDeps } from './membership-deps.ts';
+import type { Ring } from './ring-state.ts';
+
+/** The part of `Membership` that its storage uses. */
+interface MembershipView {
+  readonly ring: Ring;
+  readonly gossip: Gossip;
+  readonly addressBook: AddressBook;
+  readonly absences: { readonly expulsion: Expulsion };
+  readonly clusterId: string;
+  readonly self: string;
+  readonly regained: Map<number, readonly string[]>;
+}
 
 export class MembershipStorage {
   private readonly deps: MembershipDeps;
-  private readonly membership: Membership;
+  private readonly membership: MembershipView;
   private saving: Promise<void> = Promise.resolve();
 
-  constructor(deps: MembershipDeps, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: MembershipView) {
     this.deps = deps;
     this.membership = membership;
   }

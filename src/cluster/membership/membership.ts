@@ -13,28 +13,22 @@
 
 import { isIp, parseAddress } from '../../base/address.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import type { BasicPorts, Timer } from '../../ports/clock.ts';
+import type { Timer } from '../../ports/clock.ts';
 import { type Layout, layoutHash, type Member } from '../../ring/layout.ts';
-import type { Store } from '../../store/store.ts';
-import type { Bus } from '../bus/bus.ts';
 import type { Hello } from '../bus/handshake.ts';
 import type { Link } from '../bus/link.ts';
 import { KNOWN_NODE, type Reason } from '../bus/link-policy.ts';
 import { GOSSIP, RING, RING_NAME } from '../bus/messages.ts';
-import type { Peers } from '../bus/peers.ts';
-import type { Rpc } from '../bus/rpc.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
 import { AddressBook } from '../discovery/address-book.ts';
-import type { OwnAddress } from '../discovery/own-address.ts';
-import type { Seeds } from '../discovery/seeds.ts';
-import type { OtherSites } from '../events/other-sites.ts';
 import { AbsenceWatch } from './absence-watch.ts';
-import { ClusterMerge, type ClusterPast } from './cluster-merge.ts';
+import { ClusterMerge } from './cluster-merge.ts';
 import { DuplicateNode } from './duplicate-node.ts';
 import { type Entry, effectiveMark, type Facts, GOSSIP_MS, Gossip, type GossipChange } from './gossip.ts';
 import { Join } from './join.ts';
 import { LastHeard } from './last-heard.ts';
 import { LayoutPlanner } from './layout-planner.ts';
+import type { MembershipDeps } from './membership-deps.ts';
 import { MembershipStorage } from './membership-storage.ts';
 import { ownHello } from './own-hello.ts';
 import { ReplicaCount } from './replica-count.ts';
@@ -42,21 +36,6 @@ import { Ring, type RingState } from './ring-state.ts';
 import { SeedLookup } from './seed-lookup.ts';
 
 const STEP_MS = 100;
-
-export interface MembershipOptions {
-  autoJoin: boolean;
-  /** The fewest nodes that may found a cluster without an operator. */
-  founders: number;
-  host: string;
-  zone: string;
-  weight: number;
-  /** Returns the value of `cluster-n`. The N that is in effect is `Ring.n`. */
-  n: () => number;
-  /** The write quorum W: the number of nodes that must have a write before it is acknowledged. */
-  w: number;
-  /** Returns how long a member may be unreachable before it is expelled, in ms. 0 disables expulsion. */
-  tombstoneGrace: () => number;
-}
 
 export interface MembershipListener {
   /** Called when the layout has changed, or the set of nodes that serve a partition. */
@@ -615,24 +594,4 @@ export class Membership {
   isLeaving(id: string): boolean {
     return this.gossip.entry(id)?.facts.leaving ?? false;
   }
-}
-
-export interface MembershipDeps extends BasicPorts {
-  store: Store;
-  bus: Bus;
-  peers: Peers;
-  rpc: Rpc;
-  ownAddress: OwnAddress;
-  seeds: Seeds;
-  options: MembershipOptions;
-  past: ClusterPast;
-  /** Returns `Standing.listStage`. */
-  listStage: () => number;
-  /** Returns the other sites, which are opened after the cluster. */
-  otherSites: () => OtherSites;
-  /**
-   * Begins a session above `session`, with a new actor id for this node's writes. Called when peers know a later
-   * session of this node. Resolves when the attempt has ended, whether or not it succeeded.
-   */
-  renewSession: (session: number) => Promise<void>;
 }

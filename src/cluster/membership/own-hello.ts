@@ -2,15 +2,25 @@
  * Describes this node for the handshake of the bus. From the two descriptions, both ends decide whether they may have a
  * link, and which of their clusters survives a merge (`cluster/bus/link-policy`).
  */
+
 import type { Hello } from '../bus/handshake.ts';
 import type { Reason } from '../bus/link-policy.ts';
 import { seedsText } from '../discovery/seeds.ts';
-import type { Membership, MembershipDeps } from './membership.ts';
+import type { MembershipDeps } from './membership-deps.ts';
+import type { Ring } from './ring-state.ts';
+
+/** The part of `Membership` that a HELLO uses. */
+interface MembershipView {
+  readonly ring: Ring;
+  readonly isExpelled: boolean;
+  readonly isMember: boolean;
+  readonly clusterId: string;
+}
 
 /** Builds this node's HELLO for the handshake of a connection whose local address is `local`. */
 export function ownHello(
   deps: MembershipDeps,
-  membership: Membership,
+  membership: MembershipView,
   local: string,
   reason: Reason,
 ): Omit<Hello, 'run'> {

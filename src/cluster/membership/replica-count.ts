@@ -5,23 +5,34 @@
  * that other nodes still read. N belongs to the ring (`ring-state.ts`), and `cluster-n` is a request. Once all members
  * request the same value, one of them publishes a layout with that N, and the partitions move as after any new layout.
  */
+
 import { claiming } from '../../ring/claim.ts';
+import type { Layout } from '../../ring/layout.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_REPLICA_COUNT } from '../bus/rpc.ts';
-import type { Membership, MembershipDeps } from './membership.ts';
+import type { MembershipDeps } from './membership-deps.ts';
+import type { Ring } from './ring-state.ts';
+
+/** The part of `Membership` that a change of N uses. */
+interface MembershipView {
+  readonly ring: Ring;
+  readonly isMember: boolean;
+  readonly self: string;
+  advance(layout: Layout, n?: number): void;
+}
 
 /** The timeout of a request to a peer, in ms. */
 const ASK_MS = 2000;
 
 export class ReplicaCount {
   private readonly deps: MembershipDeps;
-  private readonly membership: Membership;
+  private readonly membership: MembershipView;
   private isChecking = false;
   private isStopped = false;
   /** The reason to wait that was logged last, so that each is logged once. */
   private loggedWait = '';
 
-  constructor(deps: MembershipDeps, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: MembershipView) {
     this.deps = deps;
     this.membership = membership;
     deps.rpc.on(ASK_REPLICA_COUNT, (_peer, _r, w) => {

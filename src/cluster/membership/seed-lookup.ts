@@ -2,8 +2,17 @@
  * Decides when the names of the seeds are resolved again. A node resolves them often while a seed or a member is out of
  * reach, because its address may have changed, and seldom otherwise.
  */
+
+import type { AddressBook } from '../discovery/address-book.ts';
 import { LOOKUP_CALM_MS, LOOKUP_MS } from '../discovery/seeds.ts';
-import type { Membership, MembershipDeps } from './membership.ts';
+import type { MembershipDeps } from './membership-deps.ts';
+import type { Ring } from './ring-state.ts';
+
+/** The part of `Membership` that the lookup uses. */
+interface MembershipView {
+  readonly ring: Ring;
+  readonly addressBook: AddressBook;
+}
 
 export class SeedLookup {
   /** When the seeds' names were last resolved, in monotonic ms. */
@@ -11,9 +20,9 @@ export class SeedLookup {
   /** When the links to the seeds were last checked, in monotonic ms, and the value of `Peers.epoch` at that time. */
   private seedsChecked = { at: 0, epoch: -1 };
   private readonly deps: MembershipDeps;
-  private readonly membership: Membership;
+  private readonly membership: MembershipView;
 
-  constructor(deps: MembershipDeps, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: MembershipView) {
     this.deps = deps;
     this.membership = membership;
   }

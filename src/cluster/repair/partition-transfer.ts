@@ -20,9 +20,18 @@ import { CONFIRM } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_TRANSFER } from '../bus/rpc.ts';
 import { fewestWithAll } from '../membership/ring-state.ts';
-import type { AntiEntropy } from './anti-entropy.ts';
+import type { SyncState } from '../readiness/sync-state.ts';
+import type { RepairStats } from './deps.ts';
 import { type RepairDeps, readPartitions, writePartitions } from './deps.ts';
+import type { MerkleExchange } from './merkle-exchange.ts';
 import { writeLayoutName } from './stray-census.ts';
+
+/** The part of `AntiEntropy` that a transfer uses. */
+interface RepairView {
+  readonly exchanges: MerkleExchange;
+  readonly stats: RepairStats;
+  readonly syncState: SyncState;
+}
 
 /** The maximum number of partitions that are fetched concurrently. */
 const MAX_FETCHES = tunable('transfer-fetches', 16, 1);
@@ -60,9 +69,9 @@ export class PartitionTransfer {
   private confirmedAt = 0;
   private readonly deps: RepairDeps;
   private readonly task: Task;
-  private readonly repair: AntiEntropy;
+  private readonly repair: RepairView;
 
-  constructor(deps: RepairDeps, repair: AntiEntropy) {
+  constructor(deps: RepairDeps, repair: RepairView) {
     this.deps = deps;
     this.repair = repair;
     this.task = deps.store.scheduler.tasks.transfers;

@@ -25,9 +25,16 @@ import type { Store } from '../../store/store.ts';
 import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
 import { ASK_TOMBSTONES, DROP_TOMBSTONES } from '../bus/rpc.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
-import type { AntiEntropy } from './anti-entropy.ts';
+import type { SyncState } from '../readiness/sync-state.ts';
+import type { RepairStats } from './deps.ts';
 import { CALL_MS, REAP_AGE_MS, type RepairDeps } from './deps.ts';
 import { readLayoutName, StrayCensus, writeLayoutName } from './stray-census.ts';
+
+/** The part of `AntiEntropy` that the collection of tombstones uses. */
+interface RepairView {
+  readonly syncState: SyncState;
+  readonly stats: RepairStats;
+}
 
 /** A full scan for tombstones divides the partitions into this many slices. */
 export const REAP_PARTS = 64;
@@ -79,10 +86,10 @@ export class TombstoneGc {
   /** The number of old tombstones in the partition that was scanned last. It sets this task's scheduling priority. */
   private lastFound = 0;
   private readonly task: Task;
-  private readonly repair: AntiEntropy;
+  private readonly repair: RepairView;
   private readonly tombstones: Tombstones;
 
-  constructor(deps: RepairDeps, repair: AntiEntropy) {
+  constructor(deps: RepairDeps, repair: RepairView) {
     this.deps = deps;
     this.task = deps.store.scheduler.tasks.tombstones;
     this.task.backlog = () => Math.min(1, (this.lastFound * this.deps.store.keys.partitions) / URGENT_TOMBSTONES);

@@ -5,6 +5,7 @@
  * journal batch is deleted. Then the journal is copied, which *seals* the backup. So the backup equals what a crash at
  * the moment of sealing would have left, however long the rows took to copy.
  */
+
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { pipeline } from 'node:stream/promises';
@@ -17,6 +18,7 @@ import { replaceFile } from '../os/replace-file.ts';
 import { DATA, Handle, JOURNAL, JOURNAL_PAGE_BYTES, NODE } from './files.ts';
 import type { JournalFile } from './journal-file.ts';
 import { parseLocation } from './long-batches.ts';
+import { syncFile } from './sync-file.ts';
 
 /** The name prefix of the subdirectories of the data directory in which backups wait to be downloaded. */
 const STAGED = 'backup-to-download-';
@@ -56,11 +58,6 @@ export function clearBackups(directory: string): void {
 }
 
 const vacuumInto = (file: string) => `VACUUM INTO '${file.replaceAll("'", "''")}'`;
-
-export async function syncFile(file: string): Promise<void> {
-  const handle = await fs.promises.open(file, 'r+');
-  await handle.sync().finally(() => handle.close());
-}
 
 export class SqliteBackup implements Backup {
   private readonly original: BackupSource;

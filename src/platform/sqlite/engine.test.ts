@@ -3,6 +3,7 @@
  * The `engine` engine: data is read back as it was written, also after a restart. Files that are damaged, newer than
  * this release, or in use by another server are refused with a clear error.
  */
+
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
@@ -16,9 +17,9 @@ import { TooManyBytes } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { longTest, test } from '../../sim/effort.ts';
 import { readRange } from '../../store/disk/pages.ts';
-import { sqliteDriver } from './connection.ts';
 import { DiskRoom } from './disk-room.ts';
 import { SqliteEngine } from './engine.ts';
+import { sqliteDriver } from './libraries.ts';
 import { valuesFor } from './thread.ts';
 
 const MB = 1024 * 1024;

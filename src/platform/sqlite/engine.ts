@@ -26,7 +26,6 @@ import type {
 } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { type BackupSource, clearBackups, expectFinished, SqliteBackup } from './backup.ts';
-import { sqliteDriver } from './connection.ts';
 import { MAKE_NUMBERS } from './digits.ts';
 import { DiskRoom, sizeOf } from './disk-room.ts';
 import {
@@ -45,6 +44,7 @@ import {
 import { GroupLogsFile, MAX_WAL_PAGES } from './group-logs.ts';
 import { HintsFile } from './hints.ts';
 import { JournalFile } from './journal-file.ts';
+import { sqliteDriver } from './libraries.ts';
 import { longSuffixes } from './long-batches.ts';
 import { isSound, putMeta, readMeta } from './meta.ts';
 import { IDENTITY, NodeFile } from './node-file.ts';

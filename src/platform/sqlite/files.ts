@@ -4,6 +4,7 @@
  *
  * A damaged file is renamed and never deleted, and a loss is recorded on disk before the file is renamed.
  */
+
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { GrammeError } from '../../base/errors.ts';
@@ -11,7 +12,8 @@ import type { Losses } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { HighWater } from '../os/high-water.ts';
 import { addLoss, clearLosses, nullIfMissing, readLosses } from '../os/loss-file.ts';
-import { type Connection, type Mode, sqliteDriver } from './connection.ts';
+import type { Connection, Mode } from './connection.ts';
+import { sqliteDriver } from './libraries.ts';
 import { longSuffixes } from './long-batches.ts';
 import { addChecksums } from './meta.ts';
 

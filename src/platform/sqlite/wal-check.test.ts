@@ -3,12 +3,14 @@
  * A write-ahead log counts as damaged only when committed transactions can't be read. The logs are real: copying the
  * files of an open database gives what a crash leaves.
  */
+
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { after, test } from 'node:test';
-import { type Connection, sqliteDriver } from './connection.ts';
+import type { Connection } from './connection.ts';
+import { sqliteDriver } from './libraries.ts';
 import { findBadFrame } from './wal-check.ts';
 
 const base = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-wal-'));

@@ -6,11 +6,12 @@
  * the start continues without it. The rest of the log is then fsynced, so that neither its old end nor its unsynced
  * transactions can confuse the start after another power cut.
  */
+
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { syncDirectory } from '../os/replace-file.ts';
-import { syncFile } from './backup.ts';
 import { asideName, DATA, DATA_PAGE_BYTES, type DataFiles, JOURNAL, JOURNAL_PAGE_BYTES, NODE } from './files.ts';
+import { syncFile } from './sync-file.ts';
 import { SyncMark } from './sync-mark.ts';
 import { checkLog, type LogState, type Syncing } from './wal-check.ts';
 

@@ -2,10 +2,17 @@
  * Finds the existing keys of new indexes. The indexes of a database that begin together share one walk over its keys,
  * so a node that starts with thousands of indexes reads its keys only once.
  */
+
 import type { Database } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { PrefixTree } from '../core/prefix-tree.ts';
-import type { Indexer } from './indexer.ts';
+import type { Schema } from './schema.ts';
+
+/** The part of `Indexer` that takes part in a walk. */
+interface Walker {
+  readonly schema: Schema;
+  takeFound(keys: readonly string[]): Promise<void>;
+}
 
 /** Keys that are listed in one step. */
 const STEP_KEYS = 512;
@@ -17,7 +24,7 @@ interface Outcome {
   reject(error: unknown): void;
 }
 
-type Party = Map<Indexer, Outcome>;
+type Party = Map<Walker, Outcome>;
 
 export class KeyWalks {
   private readonly store: Store;
@@ -32,7 +39,7 @@ export class KeyWalks {
   }
 
   /** Resolves when the indexer has taken all keys that existed throughout its walk. */
-  join(indexer: Indexer): Promise<void> {
+  join(indexer: Walker): Promise<void> {
     return new Promise((resolve, reject) => {
       this.next.set(indexer, { resolve, reject });
       void this.beginNext();
@@ -40,7 +47,7 @@ export class KeyWalks {
   }
 
   /** Rejects the indexer's promise, if it has one. A walk ends when it has no indexer left. */
-  leave(indexer: Indexer, why: unknown): void {
+  leave(indexer: Walker, why: unknown): void {
     for (const party of [this.next, ...this.running]) {
       party.get(indexer)?.reject(why);
       party.delete(indexer);
@@ -68,11 +75,11 @@ export class KeyWalks {
   private async walk(party: Party): Promise<void> {
     const { scanner, scheduler } = this.store;
     const task = scheduler.tasks.search;
-    const tree = new PrefixTree<Indexer>();
+    const tree = new PrefixTree<Walker>();
     for (const indexer of party.keys()) for (const prefix of indexer.schema.prefixes) tree.add(prefix, indexer);
     for (let cursor = 0; party.size > 0; await task.turn()) {
       const step = await scanner.step(this.db, cursor, STEP_KEYS);
-      const found = new Map<Indexer, string[]>();
+      const found = new Map<Walker, string[]>();
       for (const key of step.keys) {
         tree.forEachMatch(key, (indexer) => found.get(indexer)?.push(key) ?? found.set(indexer, [key]));
         if (found.size > 1 && task.mustYield()) await task.turn();

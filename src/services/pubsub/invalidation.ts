@@ -16,14 +16,21 @@
  *
  * Pub/sub (`pubsub.ts`) is not used for this, because a lost message would leave a client with a stale value for ever.
  */
+
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { CHANGED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_FOLLOWING } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
+import type { Client } from '../../session/client.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
-import type { Tracking } from './tracking.ts';
+
+/** The part of `Tracking` that learns of other nodes' writes. */
+interface TrackingView {
+  onMissedChanges(): void;
+  change(key: string, spared: Client | null): void;
+}
 
 type ClusterView = Pick<Cluster, 'self' | 'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'routes' | 'routeOf'>;
 
@@ -72,9 +79,9 @@ export class Invalidation {
   private seenRemoteChanges = 0;
   private readonly cluster: ClusterView | null;
   private readonly deps: InvalidationDeps;
-  private readonly tracking: Tracking;
+  private readonly tracking: TrackingView;
 
-  constructor(deps: InvalidationDeps, tracking: Tracking) {
+  constructor(deps: InvalidationDeps, tracking: TrackingView) {
     this.deps = deps;
     this.tracking = tracking;
     deps.keys.wholeDatabases.onFlushed.push(() => {

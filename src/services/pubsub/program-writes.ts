@@ -5,12 +5,19 @@
  * keys that the command has changed. An expiry, a repair and a command of the tool itself are therefore never reported.
  * A message lists the `hash52` of each name, separated by spaces, so its size does not depend on the names.
  */
+
 import { hash52 } from '../../base/hash.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Client } from '../../session/client.ts';
+import type { Kind } from '../../session/subscriptions.ts';
 import { PROGRAM_WRITES, SHARD } from '../../session/subscriptions.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
-import type { Channels } from './pubsub.ts';
+
+/** The part of `Channels` through which the writes are reported. */
+interface ChannelsView {
+  audience(kind: Kind, channel: string): number;
+  publish(kind: Kind, channel: string, message: string): void;
+}
 
 export interface ProgramWritesDeps {
   keys: WritableKeyspace;
@@ -23,10 +30,10 @@ export interface ProgramWritesDeps {
 
 export class ProgramWrites {
   private readonly hashes = new Set<number>();
-  private readonly channels: Channels;
+  private readonly channels: ChannelsView;
   private readonly deps: ProgramWritesDeps;
 
-  constructor(channels: Channels, deps: ProgramWritesDeps) {
+  constructor(channels: ChannelsView, deps: ProgramWritesDeps) {
     this.channels = channels;
     this.deps = deps;
   }

@@ -14,8 +14,10 @@ import type { Config } from '../../config/config.ts';
 import { bytesOf } from '../../search/core/values.ts';
 import { BUILDING, type Indexer } from '../../search/index/indexer.ts';
 import { askLeaseHolders } from '../keyspace/peer-barrier.ts';
+import type { Definitions } from '../metadata/index-definitions.ts';
 import { readEntries, writeEntries } from '../metadata/setting-entries.ts';
-import type { AnswersDeps, Job } from './answers.ts';
+import type { Answers, AnswersDeps, Job } from './answers.ts';
+import type { Indexes } from './indexes.ts';
 import {
   AGGREGATION_RULES,
   type Answer,
@@ -28,8 +30,14 @@ import {
   writeOutcome,
   writeQuestion,
 } from './messages.ts';
-import type { Searches } from './searches.ts';
 import { Shares } from './shares.ts';
+
+/** The part of `Searches` that answers this node's share of a question. */
+interface SearchesView {
+  readonly definitions: Definitions;
+  readonly indexes: Indexes;
+  readonly answers: Answers;
+}
 
 /**
  * How long a query waits for nodes that are building their indexes or catching up, in ms. `NODES_TIMEOUT_MS` applies
@@ -59,10 +67,10 @@ export class Scatter {
   private readonly deps: SearchesDeps;
   private readonly cluster: Cluster | null;
   private readonly shares: Shares | null;
-  private readonly searches: Searches;
+  private readonly searches: SearchesView;
   private isStopped = false;
 
-  constructor(deps: SearchesDeps, cluster: Cluster | null, searches: Searches) {
+  constructor(deps: SearchesDeps, cluster: Cluster | null, searches: SearchesView) {
     this.deps = deps;
     this.cluster = cluster;
     this.shares = cluster && new Shares(cluster, deps.store);

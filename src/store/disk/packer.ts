@@ -4,10 +4,15 @@
  */
 
 import { tunable } from '../../base/tunable.ts';
+import type { Database } from '../keyspace/database.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Shard } from '../memory/shard.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
-import type { Unloader } from './unloader.ts';
+
+/** The part of `Unloader` that the packer uses. */
+interface UnloaderView {
+  unloadObject(db: Database, shard: Shard, o: StoredKey, isIdle: boolean): void;
+}
 
 /** One step of packing normally examines this many objects, in at most this many partitions. */
 const PACK_STEP_OBJECTS = tunable('pack-step-keys', 500, 1);
@@ -36,9 +41,9 @@ export class Packer {
   /** The second in which the walk last returned to the first partition. */
   private roundSeconds = 0;
   private readonly keys: Keyspace;
-  private readonly unloader: Unloader;
+  private readonly unloader: UnloaderView;
 
-  constructor(keys: Keyspace, unloader: Unloader) {
+  constructor(keys: Keyspace, unloader: UnloaderView) {
     this.keys = keys;
     this.unloader = unloader;
   }

@@ -16,19 +16,27 @@ import type { Database, KeyPlace } from '../keyspace/database.ts';
 import { BloomFilter } from '../memory/bloom-filter.ts';
 import { ITEM_BYTES } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
+import type { Damage } from './damage.ts';
 import { DamagedKeyError, isMisplaced } from './damage.ts';
-import type { KeyCache } from './key-cache.ts';
+import type { Eviction } from './eviction.ts';
 import { readRange } from './pages.ts';
+import type { RowReads } from './row-reads.ts';
 import { highestTimestampOfRow, leafSummaryOfRow } from './rows.ts';
+
+/** The part of `KeyCache` that the loader uses. */
+interface Cache {
+  readonly limit: number;
+  readonly damage: Damage;
+  readonly evictions: number;
+  readonly rows: RowReads;
+  readonly eviction: Eviction;
+  readonly objectLimit: number;
+  readonly isStopped: boolean;
+  load(places: KeyPlace[], maxBytes?: number): Promise<void>;
+}
 
 /** Keys that no command has requested are loaded only until memory reaches this share of the limit. */
 const WARM_SHARE = 0.7;
-
-/** The part of `KeyCache` that the loader uses. */
-type Cache = Pick<
-  KeyCache,
-  'limit' | 'objectLimit' | 'isStopped' | 'evictions' | 'eviction' | 'load' | 'rows' | 'damage'
->;
 
 export class PartitionLoader {
   /** True while `warmUp` runs. */

@@ -11,12 +11,27 @@ import type { Timers } from '../../ports/clock.ts';
 import type { Database } from '../keyspace/database.ts';
 import { BloomFilter } from '../memory/bloom-filter.ts';
 import type { Shard } from '../memory/shard.ts';
+import type { RecordAddress } from '../memory/slab.ts';
 import { CHECKPOINTING, DIRTY, type StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
+import type { Damage } from './damage.ts';
 import type { Eviction } from './eviction.ts';
-import type { KeyCache } from './key-cache.ts';
 import { KeyHand } from './key-hand.ts';
 import type { LeafCache } from './leaf-cache.ts';
+import type { RowReads } from './row-reads.ts';
+
+/** The part of `KeyCache` that the unloader uses. */
+interface Cache {
+  readonly eviction: Eviction;
+  readonly leafCache: LeafCache;
+  readonly limit: number;
+  readonly objectLimit: number;
+  readonly isStopped: boolean;
+  readonly damage: Damage;
+  readonly rows: RowReads;
+  isPinned(o: StoredKey): boolean;
+  isNeeded(db: Database, x: StoredKey | RecordAddress): boolean;
+}
 
 /** Leaves are unloaded until this share of the limit is free, because each attempt walks all of a key's leaves. */
 const SHED_SHARE = 1 / 16;
@@ -36,12 +51,6 @@ const COLD_SHARE = 1 / 4;
  * counts as this many, which shortens the step.
  */
 const IDLE_VISIT_WEIGHT = 10;
-
-/** The part of `KeyCache` that the unloader uses. */
-type Cache = Pick<
-  KeyCache,
-  'limit' | 'objectLimit' | 'isStopped' | 'eviction' | 'leafCache' | 'rows' | 'damage' | 'isPinned' | 'isNeeded'
->;
 
 export class Unloader {
   /** The number of keys that have been unloaded from memory. */

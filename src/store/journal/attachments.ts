@@ -9,7 +9,15 @@
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Engine } from '../../ports/engine.ts';
-import type { Journal } from './journal.ts';
+
+/** The part of `Journal` that attachments use. */
+interface JournalView {
+  readonly committed: number;
+  readonly w: ByteWriter;
+  readonly latestBatch: number;
+  flush(): Promise<void>;
+  sync(force?: boolean): Promise<void>;
+}
 
 const META = 'attachments';
 
@@ -32,13 +40,13 @@ export class Attachments {
   /** Resolves when the writes of all attachments so far are fsynced. No change may be saved before its writes. */
   whenSynced: Promise<void> = Promise.resolve();
   private readonly engine: Pick<Engine, 'getMeta' | 'setMeta'>;
-  private readonly journal: Journal;
+  private readonly journal: JournalView;
   /** The attachments that their owner has not saved yet, each with the promise that it will. */
   private readonly pending = new Map<Attachment, Promise<void>>();
   private readonly owner: Promise<Owner>;
   private setOwner!: (owner: Owner) => void;
 
-  constructor(engine: Pick<Engine, 'getMeta' | 'setMeta'>, journal: Journal) {
+  constructor(engine: Pick<Engine, 'getMeta' | 'setMeta'>, journal: JournalView) {
     this.engine = engine;
     this.journal = journal;
     this.owner = new Promise((resolve) => (this.setOwner = resolve));

@@ -3,8 +3,12 @@
  * stores its own index in the list, so it can be replaced or removed in constant time.
  */
 
-import type { PackedKeys } from './packed-keys.ts';
 import type { RecordAddress } from './slab.ts';
+
+/** The part of `PackedKeys` that stores a record's position in its list. */
+interface IndexedKeys {
+  setIndex(address: RecordAddress, index: number): void;
+}
 
 const FIRST_LISTED = 4;
 
@@ -15,9 +19,9 @@ export class RecordList {
   onChange: ((added: RecordAddress) => void) | null = null;
   private list = new Int32Array(FIRST_LISTED);
   private listed = 0;
-  private readonly keys: PackedKeys;
+  private readonly keys: IndexedKeys;
 
-  constructor(keys: PackedKeys) {
+  constructor(keys: IndexedKeys) {
     this.keys = keys;
   }
 
