@@ -19,8 +19,8 @@ import { GRAMME, startNodes } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
-/** The commit of 0.7.0. */
-const OLD = '4b711288';
+/** The commit of 0.8.0. */
+const OLD = 'a4e9e940';
 const KEYS = Array.from({ length: 60 }, (_, i) => `h${i}`);
 
 const hasHistory = spawnSync('git', ['cat-file', '-e', `${OLD}^{commit}`], { cwd: ROOT }).status === 0;

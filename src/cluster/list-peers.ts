@@ -126,20 +126,17 @@ export class ListPeers implements Members {
     return surveyRows(store, to, (slot) => this.cluster.ring.homes(store.keys.partitionOf(slot)), surveyors);
   }
 
-  async survey(to: KeyGroups, surveyors = this.ids().filter((id) => this.isUp(id))): Promise<Survey[]> {
+  async survey(to: KeyGroups): Promise<Survey[]> {
+    const surveyors = this.ids().filter((id) => this.isUp(id));
     const { rpc, peers } = this.cluster;
     const ask = (id: string) =>
       rpc
         .call(peers.get(id), ASK_SURVEY, (w) => writeJson(w, { list: to.text, surveyors }), SURVEY_MS)
         .then(readJson<Survey>, (error: CallError) => {
-          if (error.isUnknown) return null;
           throw new GrammeError('CONFIG', `the member ${id.slice(0, 8)} has not counted its keys: ${error.message}`);
         });
     const answers = surveyors.map((id) => (id === this.self ? this.surveyHere(to, surveyors) : ask(id)));
-    const surveys = (await Promise.all(answers)).filter((survey) => survey !== null);
-    // A node of 0.7.0 makes no survey, so the other replicas count its keys.
-    const able = surveys.map(({ id }) => id);
-    return able.length === surveyors.length ? surveys : this.survey(to, able);
+    return Promise.all(answers);
   }
 
   drain(): () => boolean {

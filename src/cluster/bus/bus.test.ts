@@ -522,16 +522,16 @@ test('versions: an old and a new node speak the older; two with none in common d
   await close(old, both, both2, late);
 });
 
-test('a node of 0.6.0 is refused whoever dials, and both logs say once how to upgrade', async () => {
+test('a node of 0.7.0 is refused whoever dials, and both logs say once how to upgrade', async () => {
   for (const oldDials of [true, false]) {
-    const old = await node(1, { versions: [6, 8] });
+    const old = await node(1, { versions: [8, 9] });
     const now = await node(2);
     if (oldDials) old.bus.dialer.want(now.address);
     else now.bus.dialer.want(old.address);
     await soon('repeated refusals', () => now.refusals.length > 2 && old.refusals.length > 2);
     for (const [end, why] of [
-      [now, /versions 6 to 8, this node versions 9 to 11\. It runs a release older than 0\.7\.0\. Stop all such nodes/],
-      [old, /versions 9 to 11, this node versions 6 to 8\. Upgrade all nodes from one release to the next/],
+      [now, /versions 8 to 9, this node versions 10 to 11\. It runs a release older than 0\.8\.0\. Stop all such nodes/],
+      [old, /versions 10 to 11, this node versions 8 to 9\. Upgrade all nodes from one release to the next/],
     ] as const) {
       assert.match(end.refusals[0], why);
       const warnings = end.log.lines.filter((l) => l.level === 'warn');
@@ -543,12 +543,12 @@ test('a node of 0.6.0 is refused whoever dials, and both logs say once how to up
   }
 });
 
-test('this build and 0.7.0 speak version 9', async () => {
-  const before = await node(1, { versions: [8, 9] });
+test('this build and 0.8.0 speak version 10', async () => {
+  const before = await node(1, { versions: [9, 10] });
   const now = await node(2);
   now.bus.dialer.want(before.address);
   await linked(now, before);
-  assert.deepEqual([now.bus.link(before.id)!.version, before.bus.link(now.id)!.version], [9, 9]);
+  assert.deepEqual([now.bus.link(before.id)!.version, before.bus.link(now.id)!.version], [10, 10]);
   await close(now, before);
 });
 

@@ -229,12 +229,6 @@ export class Peers {
     return id === this.self || (this.byId.get(id)?.isHealthy ?? false);
   }
 
-  /** Returns false if a peer that may still be running has spoken an older version of the bus protocol than this. */
-  allSpeak(version: number): boolean {
-    for (const peer of this.byId.values()) if (!peer.isGone && (peer.version ?? version) < version) return false;
-    return true;
-  }
-
   attach(link: Link): void {
     const peer = this.get(link.nodeId);
     const was = peer.isHealthy;

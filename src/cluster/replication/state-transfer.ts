@@ -34,7 +34,6 @@ import { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { MessageWriter, PART_BYTES, transferMs } from '../bus/fragments.ts';
-import { KEY_PARTS_VERSION } from '../bus/handshake.ts';
 import { STATES, STATES_TAKEN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import {
@@ -347,7 +346,7 @@ export class StateTransfer {
       // `peek` leaves a packed key in its compact form.
       const o = this.keys.shard(db, slot).peek(key) ?? null;
       const isOffered = want.lacking === null && want.seen === null && !want.replace && isLarge(o);
-      if (isOffered && (peer.link?.version ?? 0) >= KEY_PARTS_VERSION) want.outline = outlineOf(this.store, o!);
+      if (isOffered && peer.link !== null) want.outline = outlineOf(this.store, o!);
       if (!isOffered && want.lacking === null) {
         if (want.outline !== null && deltaSince(o, want.seen) === null) {
           want.parts = partsFor(this.store, this.deps.uncommitted, want.place, want.outline, want.seen!);

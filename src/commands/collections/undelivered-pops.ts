@@ -4,7 +4,6 @@
  * A pop that empties its key also removes the TTL, and only the node that runs the pop knows that TTL for certain. So
  * that node writes the expiry time as an integer in front of the reply. `server/execution/blocking` takes it off again.
  */
-import { POP_DEADLINE_VERSION } from '../../cluster/bus/handshake.ts';
 import { Argv } from '../../resp/argv.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
@@ -17,8 +16,7 @@ const INTEGER = 58;
 
 /** Begins the reply of a blocking pop with the expiry time of the collection, if that has one. */
 export function tellDeadline(c: CommandContext, { deadline }: CollectionChange): void {
-  if (deadline === 0 || c.whole !== c.argv) return;
-  if (c.server.routing?.cluster.peers.allSpeak(POP_DEADLINE_VERSION) ?? true) c.out.int(deadline);
+  if (deadline !== 0 && c.whole === c.argv) c.out.int(deadline);
 }
 
 /** Separates what `tellDeadline` has written, or 0, from the reply for the client. */

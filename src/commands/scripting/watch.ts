@@ -15,7 +15,6 @@
 
 import { ReplyError } from '../../base/errors.ts';
 import { addHash, hash52 } from '../../base/hash.ts';
-import { ABSENCE_VERSION } from '../../cluster/bus/handshake.ts';
 import { REAP_AGE_MS } from '../../cluster/repair/deps.ts';
 import { NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -100,16 +99,14 @@ function nameOf({ server }: CommandContext, { serial }: Absence): string {
  * name of the absence, the time, and the database's flush floor.
  */
 function takeMarks(c: CommandContext): { mark: string; absence: Absence | null }[] {
-  const { argv, keys, db, server } = c;
+  const { argv, keys, db } = c;
   const number = keys.databasesByNumber.indexOf(db);
-  // An older node would find that the long form never matches, so that its client would retry for ever.
-  const hasOldPeer = server.routing?.cluster.peers.allSpeak(ABSENCE_VERSION) === false;
   // The only member keeps no tombstones, so the time must not vouch for its keys after another node has joined.
   const time = keys.isSoleMember ? 0 : keys.scope.now;
   keys.absences.makeRoom();
   return Array.from({ length: argv.argc - 1 }, (_, i) => {
     const o = lookUp(c, number, i + 1);
-    if (hasOldPeer || (o !== null && keys.isLive(o))) return { mark: markOf(keys, o), absence: null };
+    if (o !== null && keys.isLive(o)) return { mark: markOf(keys, o), absence: null };
     const hash = o?.contextHash() ?? 0;
     const absence = keys.absences.begin(number, argv.str(i + 1), hash);
     return { mark: [`-${hash}`, nameOf(c, absence), time, db.floor].join('@'), absence };

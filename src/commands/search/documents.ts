@@ -4,7 +4,6 @@
  */
 import { afterSomeSteps, isRepeated } from '../../base/error-codes.ts';
 import { ReplyError } from '../../base/errors.ts';
-import { CHECKED_DROP_VERSION } from '../../cluster/bus/handshake.ts';
 import { itemsShown } from '../../crdt/collections/field-expiry.ts';
 import { Argv } from '../../resp/argv.ts';
 import { docOf } from '../../search/index/doc.ts';
@@ -60,8 +59,7 @@ export async function deleteDocuments(server: Server, db: Database, id: string, 
   if (forbidden?.total) throw new ReplyError('NOPERM No permissions to access a key');
   let mayHaveDeleted = false;
   const remove = async ({ key }: { key: string }) => {
-    const isChecked = server.routing?.cluster.peers.allSpeak(CHECKED_DROP_VERSION) ?? true;
-    const words = isChecked ? [DELETE_DOCUMENT, key, definition] : ['DEL', key];
+    const words = [DELETE_DOCUMENT, key, definition];
     const reply = (await server.ask(Argv.from(words), keys.databasesByNumber.indexOf(db), 2)).latin1Slice();
     mayHaveDeleted ||= !isRepeated(reply);
     return reply;

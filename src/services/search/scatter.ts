@@ -18,18 +18,7 @@ import type { Definitions } from '../metadata/index-definitions.ts';
 import { readEntries, writeEntries } from '../metadata/setting-entries.ts';
 import type { Answers, AnswersDeps, Job } from './answers.ts';
 import type { Indexes } from './indexes.ts';
-import {
-  AGGREGATION_RULES,
-  type Answer,
-  bytesOfHits,
-  bytesOfQuestion,
-  NO_ANSWER,
-  type Question,
-  readOutcome,
-  readQuestion,
-  writeOutcome,
-  writeQuestion,
-} from './messages.ts';
+import { type Answer, bytesOfHits, bytesOfQuestion, NO_ANSWER, type Question, readOutcome, readQuestion, writeOutcome, writeQuestion } from './messages.ts';
 import { Shares } from './shares.ts';
 
 /** The part of `Searches` that answers this node's share of a question. */
@@ -152,8 +141,6 @@ export class Scatter {
     const [share, theirs, question] = [Buffer.from(r.str(), 'latin1'), readEntries(r), readQuestion(r)];
     const start = w.pos;
     try {
-      // A node of 0.7.0 names no rules while it has a link to a node of 0.6.0, and would misread this node's rows.
-      if (question.task === 'aggregate' && question.rules !== AGGREGATION_RULES) throw INCOMPLETE;
       if (this.cluster!.rpc.isMember(peer.id)) await definitions.map.take(theirs);
       const indexer = indexes.get(question.id);
       if (indexer === undefined || definitions.map.entries.get(question.id)?.value !== theirs.get(question.id)?.value) {

@@ -1,8 +1,6 @@
 // @isolation simulated
 /** `FT.DROPINDEX ... DD` deletes a key only if the key still belongs to the index at that moment. */
 import assert from 'node:assert/strict';
-import { CHECKED_DROP_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
-import type { Machine } from '../cluster.ts';
 import { cases, longTest, scaledTest } from '../effort.ts';
 import { GROUPS } from './group-scene.ts';
 import { playSearch, SearchClient } from './search-client.ts';
@@ -68,21 +66,3 @@ for (const redefinesFirst of [true, false])
       assert.deepEqual(rest, [1, ['i']]);
     }),
   );
-
-longTest('DD sends a coordinator of an older version only commands that it knows', () => {
-  const tamper = (ports: { busVersions?: unknown }, { index }: Machine) => {
-    if (index === 1) ports.busVersions = [MIN_BUS_VERSION, CHECKED_DROP_VERSION - 1];
-  };
-  return playSearch({ nodes: 2, tamper }, async (c, { machines }) => {
-    const server = machines[0].server!;
-    const ask = server.ask.bind(server);
-    const asked = new Set<string>();
-    server.ask = (argv, db, resp) => {
-      asked.add(argv.str(0));
-      return ask(argv, db, resp);
-    };
-    await c.run('FT.CREATE i SCHEMA n NUMERIC', ...Array.from({ length: 20 }, (_, i) => `HSET k${i} n 1`));
-    assert.equal(await c.run('FT.DROPINDEX i DD', 'DBSIZE'), 0);
-    assert.deepEqual([...asked], ['DEL']);
-  });
-});

@@ -3,8 +3,6 @@
  * A client disconnects during an attempt of its blocking pop. A pop that has begun is given back, and no other begins.
  */
 import assert from 'node:assert/strict';
-import { MIN_BUS_VERSION, POP_DEADLINE_VERSION } from '../../cluster/bus/handshake.ts';
-import { Argv } from '../../resp/argv.ts';
 import { SimCluster } from '../cluster.ts';
 import { test } from '../effort.ts';
 
@@ -117,20 +115,6 @@ test('a pop of a key with a TTL has its usual reply in a transaction, and its us
       const outcomes = await cluster.client().pipeline(machine.address, commands, 5000);
       assert.deepEqual(outcomes.at(-1), { kind: 'ok', reply: [1, 1, usual] });
       assert.match(JSON.stringify(await cluster.ask(machine, lines[1].replace('$', 'text').split(' '))), /WRONGTYPE/);
-    }
-  });
-});
-
-test('a node of the last release gets no expiry time in front of a reply', () => {
-  const tamper = (ports: { busVersions?: unknown }, { index }: { index: number }) => {
-    if (index === 0) ports.busVersions = [MIN_BUS_VERSION, POP_DEADLINE_VERSION - 1];
-  };
-  const { cluster, machine, ask } = scene({ tamper, nodes: 4 });
-  return cluster.play(async () => {
-    for (let i = 0; i < 8; i++) {
-      for (const line of [`RPUSH k${i} a`, `EXPIRE k${i} 100`]) await ask(line);
-      const reply = await machine.server!.ask(Argv.from(['BLPOP', `k${i}`, '0']), 0, 2);
-      assert.equal(String(reply), `*2\r\n$2\r\nk${i}\r\n$1\r\na\r\n`);
     }
   });
 });
