@@ -3,11 +3,11 @@
 
 import assert from 'node:assert/strict';
 import { type Reply, ToolConnection } from '../../src/cli/client/connection.ts';
-import { KeyReader } from '../../src/cli/migrate/key-reader.ts';
-import { stagingKeyOf } from '../../src/cli/migrate/parts-writer.ts';
-import type { CommandSink } from '../../src/cli/migrate/pipeline.ts';
-import { NO_LIMITS } from '../../src/cli/migrate/target-limits.ts';
-import { TargetWriter } from '../../src/cli/migrate/target-writer.ts';
+import { KeyReader } from '../../src/cli/copy/key-reader.ts';
+import { stagingKeyOf } from '../../src/cli/copy/parts-writer.ts';
+import type { CommandSink } from '../../src/cli/copy/pipeline.ts';
+import { NO_LIMITS } from '../../src/cli/copy/target-limits.ts';
+import { TargetWriter } from '../../src/cli/copy/target-writer.ts';
 import type { SnapshotKey } from '../../src/cli/redis-files/rdb-reader.ts';
 import { RDB_VERSION } from '../../src/rdb/encoding.ts';
 import { RDB } from '../../src/rdb/values.ts';

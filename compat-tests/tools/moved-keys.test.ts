@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { addressIn } from '../../src/cli/client/node-options.ts';
-import { login } from '../../src/cli/migrate/key-reader.ts';
-import { TargetWriter } from '../../src/cli/migrate/target-writer.ts';
+import { login } from '../../src/cli/copy/key-reader.ts';
+import { TargetWriter } from '../../src/cli/copy/target-writer.ts';
 import { cases, scaledTest, test } from '../../src/sim/effort.ts';
 import { ALL_RELEASES } from '../harness/releases.ts';
 import { atEnd } from '../harness/scope.ts';

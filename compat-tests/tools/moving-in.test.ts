@@ -8,7 +8,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { ToolConnection } from '../../src/cli/client/connection.ts';
 import { importFiles } from '../../src/cli/migrate/aof-reader.ts';
-import { TargetWriter } from '../../src/cli/migrate/target-writer.ts';
+import { TargetWriter } from '../../src/cli/copy/target-writer.ts';
 import { filesIn } from '../../src/cli/redis-files/manifest.ts';
 import { crc64 } from '../../src/rdb/encoding.ts';
 import { longTest, test } from '../../src/sim/effort.ts';

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { withNode } from '../../src/cli/client/node-options.ts';
-import { KeyReader } from '../../src/cli/migrate/key-reader.ts';
+import { KeyReader } from '../../src/cli/copy/key-reader.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import { noRedis as skip } from '../harness/releases.ts';

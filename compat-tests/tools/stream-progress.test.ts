@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { addressIn } from '../../src/cli/client/node-options.ts';
-import { KeyReader, login } from '../../src/cli/migrate/key-reader.ts';
-import { TargetWriter } from '../../src/cli/migrate/target-writer.ts';
+import { KeyReader, login } from '../../src/cli/copy/key-reader.ts';
+import { TargetWriter } from '../../src/cli/copy/target-writer.ts';
 import { framePayload } from '../../src/rdb/encoding.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
 import { temporaryDirectory } from '../harness/directories.ts';

@@ -1,8 +1,8 @@
 /** Compares the libraries of functions and the search indexes of two servers. */
 import type { Definition } from '../../search/index/schema.ts';
-import { readIndexes } from '../migrate/index-reader.ts';
-import { indexTitle } from '../migrate/index-writer.ts';
-import { readLibraries } from '../migrate/libraries.ts';
+import { readIndexes } from '../copy/index-reader.ts';
+import { indexTitle } from '../copy/index-writer.ts';
+import { readLibraries } from '../copy/libraries.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import type { SearchIndex } from '../redis-files/search-indexes.ts';
 import type { Side } from './side.ts';

@@ -12,9 +12,9 @@ import { FRAME_BYTES } from '../../rdb/encoding.ts';
 import { headerOf, readHeader } from '../../rdb/filters.ts';
 import type { Call, Reply } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
-import { deadlinesOf, LENGTHS, rankedPages, scanPages, streamPages } from '../migrate/large-values.ts';
-import { PageSize } from '../migrate/page-size.ts';
-import { hasMessage, pendingPages } from '../migrate/stream-groups.ts';
+import { deadlinesOf, LENGTHS, rankedPages, scanPages, streamPages } from '../copy/large-values.ts';
+import { PageSize } from '../copy/page-size.ts';
+import { hasMessage, pendingPages } from '../copy/stream-groups.ts';
 
 /** The size of a page of a string, in bytes. A smaller collection is read in pages of the most elements. */
 const PAGE_BYTES = 1024 * 1024;

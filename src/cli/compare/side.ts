@@ -3,9 +3,9 @@
  */
 import type { ToolConnection } from '../client/connection.ts';
 import { type Address, infoFields } from '../client/node-options.ts';
-import { maySelect } from '../migrate/databases.ts';
+import { maySelect } from '../copy/databases.ts';
 import { GrammeNodes, whyPartial } from '../migrate/gramme-nodes.ts';
-import { KeyReader, login } from '../migrate/key-reader.ts';
+import { KeyReader, login } from '../copy/key-reader.ts';
 import { isGramme, isOf, type Source, sourcesAt } from '../migrate/sources.ts';
 
 export interface Master {

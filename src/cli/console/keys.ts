@@ -8,8 +8,8 @@
 import { z } from 'zod';
 import { pushAll } from '../../base/lists.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
-import { KeyReader } from '../migrate/key-reader.ts';
-import { LENGTHS } from '../migrate/large-values.ts';
+import { KeyReader } from '../copy/key-reader.ts';
+import { LENGTHS } from '../copy/large-values.ts';
 import { Refused } from './http.ts';
 import { ask, forBytes, type Nodes } from './nodes.ts';
 import { patternOf, SEARCH_MS } from './search.ts';

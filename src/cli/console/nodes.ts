@@ -9,7 +9,7 @@ import { addressOf } from '../../services/keyspace/endpoints.ts';
 import { type Reply, ToolConnection, type Words } from '../client/connection.ts';
 import { dial } from '../client/dial.ts';
 import { type Address, CONNECT_MS, splitAddress } from '../client/node-options.ts';
-import { askForAllKeys } from '../migrate/key-reader.ts';
+import { askForAllKeys } from '../copy/key-reader.ts';
 import { OwnWork, SentCommands } from './own-work.ts';
 
 /** Matches the errors of a node that has just started or has left its cluster. Another node should then be asked. */

@@ -16,7 +16,7 @@ import type { RedisFile } from '../redis-files/manifest.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import { HEAD_BYTES, readSnapshot, type SnapshotPart, versionIn } from '../redis-files/rdb-reader.ts';
 import type { OwnKeys } from './own-keys.ts';
-import type { TargetWriter } from './target-writer.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
 
 const READ_BYTES = 1024 * 1024;
 const STAR = 0x2a;

@@ -7,8 +7,8 @@ import { KeyGroups } from '../../ring/key-groups.ts';
 import type { Reply, Words } from '../client/connection.ts';
 import { BatchOrder, keyGroupsOf } from './batch-order.ts';
 import { loadCommands } from './command-keys.ts';
-import { unlessRenewed } from './renewed-keys.ts';
-import { TargetWriter } from './target-writer.ts';
+import { unlessRenewed } from '../copy/renewed-keys.ts';
+import { TargetWriter } from '../copy/target-writer.ts';
 
 type Answer = (line: string) => Promise<Reply>;
 

@@ -5,7 +5,7 @@ import { CommandTable } from '../../commands/core/table.ts';
 import { COMMANDS } from '../../commands/index.ts';
 import { test } from '../../sim/effort.ts';
 import { EarlyExpiries } from './early-expiries.ts';
-import type { TargetWriter } from './target-writer.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
 
 const NOW = 1_800_000_000_000;
 const table = new CommandTable(COMMANDS);

@@ -23,11 +23,11 @@ import { valueIn } from '../redis-files/later-formats.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import { type SnapshotKey, safeDeadline } from '../redis-files/rdb-reader.ts';
 import { type Place, placesOf } from './command-keys.ts';
-import { KeyNumbers } from './key-numbers.ts';
-import { keepHash, unlessRenewed } from './renewed-keys.ts';
+import { KeyNumbers } from '../copy/key-numbers.ts';
+import { keepHash, unlessRenewed } from '../copy/renewed-keys.ts';
 import { NOT_TOLD } from './source-lag.ts';
-import type { TargetWriter } from './target-writer.ts';
-import { deadlineIn } from './ttl-shift.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
+import { deadlineIn } from '../copy/ttl-shift.ts';
 
 /** A key is a suspect if its deadline is this near when a command is sent, in ms. The target may be slow. */
 const NEAR_MS = 60_000;

@@ -17,9 +17,9 @@ import {
 } from '../redis-files/rdb-formats.ts';
 import { SnapshotFile } from '../redis-files/rdb-writer.ts';
 import { whyPartial } from './gramme-nodes.ts';
-import { indexTitle } from './index-writer.ts';
-import { withoutTrailer } from './key-parts.ts';
-import { askForAllKeys, KeyReader } from './key-reader.ts';
+import { indexTitle } from '../copy/index-writer.ts';
+import { withoutTrailer } from '../copy/key-parts.ts';
+import { askForAllKeys, KeyReader } from '../copy/key-reader.ts';
 
 export interface ExportOptions extends Target {
   /** The release that will read the snapshot. */

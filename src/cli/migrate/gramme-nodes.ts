@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { dial } from '../client/dial.ts';
 import { type Address, infoFields, listOf, pairs, splitAddress } from '../client/node-options.ts';
-import { login } from './key-reader.ts';
+import { login } from '../copy/key-reader.ts';
 
 /** The timeout for a member to accept a connection, and for a node to reply, in ms. */
 const PROBE_MS = 1000;

@@ -5,9 +5,9 @@
 import type { CommandTable } from '../../commands/core/table.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import { loadCommands, type Place, placesOf } from './command-keys.ts';
-import { KeyNumbers } from './key-numbers.ts';
-import type { KeyReader } from './key-reader.ts';
-import type { TargetWriter } from './target-writer.ts';
+import { KeyNumbers } from '../copy/key-numbers.ts';
+import type { KeyReader } from '../copy/key-reader.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
 
 /** Thrown if an import would have to change what the target had before. */
 export class OwnKeyError extends Error {

@@ -4,16 +4,16 @@ import { printProgress } from '../client/node-options.ts';
 import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';
 import { readSnapshot, type SnapshotPart } from '../redis-files/rdb-reader.ts';
 import type { ChangeStream } from './change-stream.ts';
-import { readIndexes } from './index-reader.ts';
-import { KeyNumbers } from './key-numbers.ts';
-import { withLogin } from './key-reader.ts';
-import { copyLibraries, readLibraries } from './libraries.ts';
+import { readIndexes } from '../copy/index-reader.ts';
+import { KeyNumbers } from '../copy/key-numbers.ts';
+import { withLogin } from '../copy/key-reader.ts';
+import { copyLibraries, readLibraries } from '../copy/libraries.ts';
 import { OwnKeyError } from './own-keys.ts';
-import { NoDatabaseError } from './pipeline.ts';
+import { NoDatabaseError } from '../copy/pipeline.ts';
 import { beginRecopy, RecopyRefusal, type RecopyRule } from './recopy.ts';
 import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
 import { isGramme, isOf, nameOf, runIdOf, type Source } from './sources.ts';
-import type { TargetWriter } from './target-writer.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
 
 /** The pause before reconnecting to an unreachable server, in ms. */
 const AGAIN_MS = 1000;

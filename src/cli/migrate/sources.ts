@@ -2,7 +2,7 @@
 import { SLOTS, slotOf } from '../../ring/slots.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { type Address, CONNECT_MS, infoFields, listOf, pairs } from '../client/node-options.ts';
-import { askForAllKeys, withLogin } from './key-reader.ts';
+import { askForAllKeys, withLogin } from '../copy/key-reader.ts';
 
 export interface Source {
   address: Address;

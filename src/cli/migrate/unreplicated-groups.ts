@@ -16,9 +16,9 @@ import type { ToolConnection } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
 import { mayBeShortTrim } from '../redis-files/command-rewrites.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
-import { KeyReader } from './key-reader.ts';
-import { deliveriesOf, hasMessage, isAboutMissingGroup, readGroups } from './stream-groups.ts';
-import type { TargetWriter } from './target-writer.ts';
+import { KeyReader } from '../copy/key-reader.ts';
+import { deliveriesOf, hasMessage, isAboutMissingGroup, readGroups } from '../copy/stream-groups.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
 
 /** The groups of this many streams are read at once. */
 const STREAMS_AT_ONCE = 100;

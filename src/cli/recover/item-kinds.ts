@@ -12,9 +12,9 @@ import type { Item } from '../../crdt/core/items.ts';
 import { BLOOM, DOCUMENT, HASH, LIST, SET, STREAM, ZSET } from '../../crdt/core/kinds.ts';
 import type { Call, Reply } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
-import { rankedPages } from '../migrate/large-values.ts';
-import { PageSize } from '../migrate/page-size.ts';
-import { idOf } from '../migrate/stream-groups.ts';
+import { rankedPages } from '../copy/large-values.ts';
+import { PageSize } from '../copy/page-size.ts';
+import { idOf } from '../copy/stream-groups.ts';
 
 /**
  * What the cluster has in the place of a salvaged value: the same value; nothing; another value, with room for both

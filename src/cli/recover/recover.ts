@@ -37,7 +37,7 @@ import {
   targetIn,
 } from '../client/node-options.ts';
 import { UsageError } from '../client/usage-error.ts';
-import { askForAllKeys } from '../migrate/key-reader.ts';
+import { askForAllKeys } from '../copy/key-reader.ts';
 import { type Comparison, type Described, isOnlyListed, KINDS, siblingCommand } from './item-kinds.ts';
 import { exitAtSignals } from './restore.ts';
 import {
