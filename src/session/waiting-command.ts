@@ -52,6 +52,8 @@ export class WaitingCommand {
   leaseAttempt: LeaseAttempt | null = null;
   /** The leases that the present run holds on the command's keys (`server/routing/multi-key-leases`), or null. */
   leases: LeaseRequest | null = null;
+  /** Called when the command ends. It must not run a command itself. */
+  onEnd: (() => void) | null = null;
 
   get state(): State {
     return this.present;
@@ -60,5 +62,6 @@ export class WaitingCommand {
   moveTo(next: State): void {
     assert(NEXT_STATES[this.present].includes(next), 'a command changes its state only as the table allows');
     this.present = next;
+    if (next === 'ended') this.onEnd?.();
   }
 }

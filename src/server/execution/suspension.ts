@@ -103,7 +103,14 @@ export class Suspension {
     this.endWait(client);
     command.moveTo('ended');
     suspension.command = suspension.ahead = null;
-    if (client.isClosed) return;
+    // The command may have been refused before it used its quorum read, which covers no other command's keys.
+    client.routing.hasQuorumRead = false;
+    if (client.isClosed) {
+      // A client can be closed in the middle of another command, where those that wait for its keys can't run.
+      const release = client.progress?.release;
+      if (release) this.executor.timers.endOfTick(release);
+      return;
+    }
     if (command.since > 0) this.executor.server.sla.onLateReply(command.since);
     this.executor.output.onResumed(client);
     this.onResume(client);

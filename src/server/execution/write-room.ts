@@ -15,6 +15,7 @@ import { EVICT_OVERSHOOT } from '../../base/limits.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
+import type { WaitingCommand } from '../../session/waiting-command.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isRerun } from './internal-client.ts';
 import type { Runner, Ticket } from './runner.ts';
@@ -83,14 +84,24 @@ export class WriteRoom {
     await store.whenNotOverloaded(TURN_MS);
     const bytes = keyCache.bytesOf(places);
     const isShort = () => accounts.bytes + accounts.reservedBytes > keyCache.limit * EVICT_OVERSHOOT;
-    const isUnfinished = () => ticket.command.state !== 'ended';
     const run = async () => {
       if (bytes > accounts.hugeBytes) await this.pollWhile(isShort, UNLOAD_MS);
       this.runner.retry(ticket);
-      await this.pollWhile(isUnfinished, TURN_MS);
+      if (ticket.command.state !== 'ended') await this.whenEnded(ticket.command);
     };
     // The command's keys must fit beside the reservation, or all clients would have to wait for the command.
     await keyCache.withPinned(places, () => accounts.whileReserving(bytes, run, keyCache.objectLimit - bytes));
+  }
+
+  /** Resolves when the command ends, or has kept its turn for `TURN_MS`. */
+  private whenEnded(command: WaitingCommand): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = this.runner.timers.after(TURN_MS, resolve);
+      command.onEnd = () => {
+        timer.cancel();
+        resolve();
+      };
+    });
   }
 
   private async pollWhile(isSo: () => boolean, ms: number): Promise<void> {
