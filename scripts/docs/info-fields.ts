@@ -5,6 +5,7 @@
  */
 
 import { LARGE_CONTEXT_INTERVALS } from '../../src/base/limits.ts';
+import { WAIT_REASONS } from '../../src/session/wait-reasons.ts';
 
 export interface FieldTopic {
   readonly title: string;
@@ -37,6 +38,15 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       paused_actions: 'The commands that are held back: `all`, `write` or `none`.',
       paused_timeout_milliseconds: 'The time until the pause ends.',
     },
+  },
+  {
+    title: 'Waiting commands',
+    section: 'clients',
+    introduction:
+      'Each field counts the commands that wait for one thing now, including those that other nodes have forwarded. The ordinary wait of a reply for its replicas is not counted.',
+    fields: Object.fromEntries(
+      Object.entries(WAIT_REASONS).map(([name, what]) => [`waiting_${name}`, `They wait for ${what}.`]),
+    ),
   },
   {
     title: 'The heap',

@@ -4,8 +4,8 @@
 import type { ToolConnection } from '../client/connection.ts';
 import { type Address, infoFields } from '../client/node-options.ts';
 import { maySelect } from '../copy/databases.ts';
-import { GrammeNodes, whyPartial } from '../migrate/gramme-nodes.ts';
 import { KeyReader, login } from '../copy/key-reader.ts';
+import { GrammeNodes, whyPartial } from '../migrate/gramme-nodes.ts';
 import { isGramme, isOf, type Source, sourcesAt } from '../migrate/sources.ts';
 
 export interface Master {

@@ -9,6 +9,7 @@ import * as fs from 'node:fs';
 import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { isTooNew } from '../../rdb/encoding.ts';
 import { ByteStream, EarlyEndError } from '../client/byte-stream.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
 import { mayBeShortTrim } from '../redis-files/command-rewrites.ts';
 import { repeatedIn } from '../redis-files/duplicate-keys.ts';
 import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';
@@ -16,7 +17,6 @@ import type { RedisFile } from '../redis-files/manifest.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import { HEAD_BYTES, readSnapshot, type SnapshotPart, versionIn } from '../redis-files/rdb-reader.ts';
 import type { OwnKeys } from './own-keys.ts';
-import type { TargetWriter } from '../copy/target-writer.ts';
 
 const READ_BYTES = 1024 * 1024;
 const STAR = 0x2a;

@@ -5,10 +5,10 @@ import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { KeyGroups } from '../../ring/key-groups.ts';
 import type { Reply, Words } from '../client/connection.ts';
-import { BatchOrder, keyGroupsOf } from './batch-order.ts';
-import { loadCommands } from './command-keys.ts';
 import { unlessRenewed } from '../copy/renewed-keys.ts';
 import { TargetWriter } from '../copy/target-writer.ts';
+import { BatchOrder, keyGroupsOf } from './batch-order.ts';
+import { loadCommands } from './command-keys.ts';
 
 type Answer = (line: string) => Promise<Reply>;
 

@@ -10,10 +10,10 @@
  */
 import type { CommandTable } from '../../commands/core/table.ts';
 import { KeyGroups, NO_GROUPS } from '../../ring/key-groups.ts';
-import { isOfSearch } from '../redis-files/command-rewrites.ts';
-import { placesOf } from './command-keys.ts';
 import { isRemovalOfExpired } from '../copy/renewed-keys.ts';
 import { isSelect, type TargetWriter } from '../copy/target-writer.ts';
+import { isOfSearch } from '../redis-files/command-rewrites.ts';
+import { placesOf } from './command-keys.ts';
 
 /** A batch ends when this many changes are held back, so that the checks of `moved-writes` are still recent. */
 const MAX_HELD_CHANGES = 1000;

@@ -7,17 +7,17 @@ import type { CommandTable } from '../../commands/core/table.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import { printProgress } from '../client/node-options.ts';
+import { login } from '../copy/key-reader.ts';
+import { isFunction, type TargetWriter } from '../copy/target-writer.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { BatchOrder } from './batch-order.ts';
 import { EarlyExpiries } from './early-expiries.ts';
 import type { Followers } from './followers.ts';
-import { login } from '../copy/key-reader.ts';
 import type { MovedWrites } from './moved-writes.ts';
 import { OwnKeyError, type OwnKeys } from './own-keys.ts';
 import type { RedisReplica } from './redis-replica.ts';
 import { NOT_TOLD, watchLag } from './source-lag.ts';
 import { isOf, type Source } from './sources.ts';
-import { isFunction, type TargetWriter } from '../copy/target-writer.ts';
 import { UnreplicatedGroups } from './unreplicated-groups.ts';
 
 /** The commands that only maintain the replication link, and are not replayed. */

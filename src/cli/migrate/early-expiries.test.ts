@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { CommandTable } from '../../commands/core/table.ts';
 import { COMMANDS } from '../../commands/index.ts';
 import { test } from '../../sim/effort.ts';
-import { EarlyExpiries } from './early-expiries.ts';
 import type { TargetWriter } from '../copy/target-writer.ts';
+import { EarlyExpiries } from './early-expiries.ts';
 
 const NOW = 1_800_000_000_000;
 const table = new CommandTable(COMMANDS);

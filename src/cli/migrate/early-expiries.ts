@@ -19,15 +19,15 @@ import { RDB_VERSION } from '../../rdb/encoding.ts';
 import { hasFieldDeadlines, kindOf } from '../../rdb/values.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { infoFields } from '../client/node-options.ts';
+import { KeyNumbers } from '../copy/key-numbers.ts';
+import { keepHash, unlessRenewed } from '../copy/renewed-keys.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
+import { deadlineIn } from '../copy/ttl-shift.ts';
 import { valueIn } from '../redis-files/later-formats.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import { type SnapshotKey, safeDeadline } from '../redis-files/rdb-reader.ts';
 import { type Place, placesOf } from './command-keys.ts';
-import { KeyNumbers } from '../copy/key-numbers.ts';
-import { keepHash, unlessRenewed } from '../copy/renewed-keys.ts';
 import { NOT_TOLD } from './source-lag.ts';
-import type { TargetWriter } from '../copy/target-writer.ts';
-import { deadlineIn } from '../copy/ttl-shift.ts';
 
 /** A key is a suspect if its deadline is this near when a command is sent, in ms. The target may be slow. */
 const NEAR_MS = 60_000;

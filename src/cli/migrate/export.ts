@@ -6,6 +6,9 @@ import { RDB_VERSION } from '../../rdb/encoding.ts';
 import { OF_MODULE } from '../../rdb/modules.ts';
 import { hasFieldDeadlines, kindOf } from '../../rdb/values.ts';
 import { addressOfTarget, connectTo, infoFields, print, printProgress, type Target } from '../client/node-options.ts';
+import { indexTitle } from '../copy/index-writer.ts';
+import { withoutTrailer } from '../copy/key-parts.ts';
+import { askForAllKeys, KeyReader } from '../copy/key-reader.ts';
 import { keyName, Omissions } from '../redis-files/omissions.ts';
 import {
   fitToFormat,
@@ -17,9 +20,6 @@ import {
 } from '../redis-files/rdb-formats.ts';
 import { SnapshotFile } from '../redis-files/rdb-writer.ts';
 import { whyPartial } from './gramme-nodes.ts';
-import { indexTitle } from '../copy/index-writer.ts';
-import { withoutTrailer } from '../copy/key-parts.ts';
-import { askForAllKeys, KeyReader } from '../copy/key-reader.ts';
 
 export interface ExportOptions extends Target {
   /** The release that will read the snapshot. */

@@ -22,6 +22,10 @@ import {
 } from '../client/node-options.ts';
 import { showProgress } from '../client/progress.ts';
 import { UsageError } from '../client/usage-error.ts';
+import { askForAllKeys, KeyReader, login, withLogin } from '../copy/key-reader.ts';
+import { readLibraries } from '../copy/libraries.ts';
+import { limitsOf, watchEvictions } from '../copy/target-limits.ts';
+import { TargetWriter } from '../copy/target-writer.ts';
 import { filesIn } from '../redis-files/manifest.ts';
 import { formatOf } from '../redis-files/rdb-formats.ts';
 import { AS_USUAL, importFiles } from './aof-reader.ts';
@@ -30,14 +34,10 @@ import { ChangeStream } from './change-stream.ts';
 import { loadCommands } from './command-keys.ts';
 import { Followers } from './followers.ts';
 import { GrammeNodes, whyPartial } from './gramme-nodes.ts';
-import { askForAllKeys, KeyReader, login, withLogin } from '../copy/key-reader.ts';
-import { readLibraries } from '../copy/libraries.ts';
 import { MovedWrites } from './moved-writes.ts';
 import { OwnKeys } from './own-keys.ts';
 import { beReplica } from './replica-import.ts';
 import { areSame, identitiesOf, isGramme, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
-import { limitsOf, watchEvictions } from '../copy/target-limits.ts';
-import { TargetWriter } from '../copy/target-writer.ts';
 import { TrackingMirror } from './tracking-mirror.ts';
 
 /** What an operator must provide at the target before programs move there. */

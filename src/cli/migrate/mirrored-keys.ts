@@ -15,13 +15,13 @@ import { streamEntries } from '../../rdb/stream-nodes.ts';
 import { type GroupFacts, readStreamEnd } from '../../rdb/streams.ts';
 import { hasFieldDeadlines, kindOf, RDB, STREAMS } from '../../rdb/values.ts';
 import type { ToolConnection } from '../client/connection.ts';
-import { keyName } from '../redis-files/omissions.ts';
-import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { KeyNumbers } from '../copy/key-numbers.ts';
 import { isMissing, type KeyReader } from '../copy/key-reader.ts';
 import { mayBeExpiry } from '../copy/renewed-keys.ts';
 import { isAboutMissingGroup, readGroups } from '../copy/stream-groups.ts';
 import type { TargetWriter } from '../copy/target-writer.ts';
+import { keyName } from '../redis-files/omissions.ts';
+import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 
 /** The groups of this many streams are read at once. */
 const STREAMS_AT_ONCE = 100;

@@ -14,12 +14,12 @@ import type { CommandTable } from '../../commands/core/table.ts';
 import { PROGRAM_WRITES } from '../../session/subscriptions.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import { infoFields } from '../client/node-options.ts';
-import { keyName } from '../redis-files/omissions.ts';
-import { placesOf } from './command-keys.ts';
-import type { Followers } from './followers.ts';
 import { KeyNumbers } from '../copy/key-numbers.ts';
 import { isRemovalOfExpired } from '../copy/renewed-keys.ts';
 import type { TargetWriter } from '../copy/target-writer.ts';
+import { keyName } from '../redis-files/omissions.ts';
+import { placesOf } from './command-keys.ts';
+import type { Followers } from './followers.ts';
 
 /** A change is delayed if the last confirmation is older than this, in ms. Closer writes count as concurrent. */
 const DELAYED_MS = 1000;

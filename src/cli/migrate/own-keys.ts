@@ -3,11 +3,11 @@
  * it, such a key is removed before the first command that uses it, because the source did not have it at that point.
  */
 import type { CommandTable } from '../../commands/core/table.ts';
-import { keyName } from '../redis-files/omissions.ts';
-import { loadCommands, type Place, placesOf } from './command-keys.ts';
 import { KeyNumbers } from '../copy/key-numbers.ts';
 import type { KeyReader } from '../copy/key-reader.ts';
 import type { TargetWriter } from '../copy/target-writer.ts';
+import { keyName } from '../redis-files/omissions.ts';
+import { loadCommands, type Place, placesOf } from './command-keys.ts';
 
 /** Thrown if an import would have to change what the target had before. */
 export class OwnKeyError extends Error {

@@ -1,19 +1,19 @@
 /** Copies a running server by acting as its replica: first a snapshot, and with `--follow` every change after it. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { printProgress } from '../client/node-options.ts';
-import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';
-import { readSnapshot, type SnapshotPart } from '../redis-files/rdb-reader.ts';
-import type { ChangeStream } from './change-stream.ts';
 import { readIndexes } from '../copy/index-reader.ts';
 import { KeyNumbers } from '../copy/key-numbers.ts';
 import { withLogin } from '../copy/key-reader.ts';
 import { copyLibraries, readLibraries } from '../copy/libraries.ts';
-import { OwnKeyError } from './own-keys.ts';
 import { NoDatabaseError } from '../copy/pipeline.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
+import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';
+import { readSnapshot, type SnapshotPart } from '../redis-files/rdb-reader.ts';
+import type { ChangeStream } from './change-stream.ts';
+import { OwnKeyError } from './own-keys.ts';
 import { beginRecopy, RecopyRefusal, type RecopyRule } from './recopy.ts';
 import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
 import { isGramme, isOf, nameOf, runIdOf, type Source } from './sources.ts';
-import type { TargetWriter } from '../copy/target-writer.ts';
 
 /** The pause before reconnecting to an unreachable server, in ms. */
 const AGAIN_MS = 1000;

@@ -6,11 +6,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ToolConnection } from '../client/connection.ts';
 import { infoFields } from '../client/node-options.ts';
-import type { Followers } from './followers.ts';
 import { login } from '../copy/key-reader.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
+import type { Followers } from './followers.ts';
 import type { RedisReplica } from './redis-replica.ts';
 import { nameOf, type Source } from './sources.ts';
-import type { TargetWriter } from '../copy/target-writer.ts';
 
 /**
  * The pause between two requests to the source, the pause between two checks of the copied offset, and the timeout for

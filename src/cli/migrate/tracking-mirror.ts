@@ -13,16 +13,16 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ToolConnection } from '../client/connection.ts';
 import { type Address, infoFields } from '../client/node-options.ts';
-import type { Followers } from './followers.ts';
-import { GrammeNodes, whyPartial } from './gramme-nodes.ts';
 import { readIndexes } from '../copy/index-reader.ts';
 import { KeyReader, login } from '../copy/key-reader.ts';
 import { copyLibraries, type Libraries, readLibraries } from '../copy/libraries.ts';
-import { MirroredKeys } from './mirrored-keys.ts';
 import { NoDatabaseError } from '../copy/pipeline.ts';
+import type { TargetWriter } from '../copy/target-writer.ts';
+import type { Followers } from './followers.ts';
+import { GrammeNodes, whyPartial } from './gramme-nodes.ts';
+import { MirroredKeys } from './mirrored-keys.ts';
 import { beginRecopy, RecopyRefusal, type RecopyRule } from './recopy.ts';
 import { isGramme, isOf, nameOf, runIdOf, type Source } from './sources.ts';
-import type { TargetWriter } from '../copy/target-writer.ts';
 
 /** The pause between two rounds of reading changed keys, and the pause before reconnecting, in ms. */
 const ROUND_MS = 100;

@@ -14,11 +14,11 @@ import type { GroupFacts } from '../../rdb/streams.ts';
 import { kindOf, STREAMS } from '../../rdb/values.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
-import { mayBeShortTrim } from '../redis-files/command-rewrites.ts';
-import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { KeyReader } from '../copy/key-reader.ts';
 import { deliveriesOf, hasMessage, isAboutMissingGroup, readGroups } from '../copy/stream-groups.ts';
 import type { TargetWriter } from '../copy/target-writer.ts';
+import { mayBeShortTrim } from '../redis-files/command-rewrites.ts';
+import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 
 /** The groups of this many streams are read at once. */
 const STREAMS_AT_ONCE = 100;

@@ -530,7 +530,10 @@ test('a node of 0.7.0 is refused whoever dials, and both logs say once how to up
     else now.bus.dialer.want(old.address);
     await soon('repeated refusals', () => now.refusals.length > 2 && old.refusals.length > 2);
     for (const [end, why] of [
-      [now, /versions 8 to 9, this node versions 10 to 11\. It runs a release older than 0\.8\.0\. Stop all such nodes/],
+      [
+        now,
+        /versions 8 to 9, this node versions 10 to 11\. It runs a release older than 0\.8\.0\. Stop all such nodes/,
+      ],
       [old, /versions 10 to 11, this node versions 8 to 9\. Upgrade all nodes from one release to the next/],
     ] as const) {
       assert.match(end.refusals[0], why);

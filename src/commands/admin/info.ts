@@ -113,6 +113,7 @@ function clientsSection({ server, now }: CommandContext): Fields {
     ['paused_reason', pausedMs === 0 ? 'none' : 'client_pause'],
     ['paused_actions', pausedMs === 0 ? 'none' : writesOnly ? 'write' : 'all'],
     ['paused_timeout_milliseconds', pausedMs],
+    ...Object.entries(server.stats.waiting).map(([reason, count]): Fields[number] => [`waiting_${reason}`, count]),
   ];
 }
 

@@ -35,7 +35,7 @@ export interface Question {
   readonly countsTerms?: boolean;
   /** The sum of those statistics, for the scores. Without it, each node uses its own. */
   readonly counts?: Counts;
-  /** The rules by which an aggregation is planned. A node answers only if they are its `AGGREGATION_RULES`. */
+  /** The rules by which an aggregation is planned. A node of 0.8.0 answers only if they are `AGGREGATION_RULES`. */
   readonly rules?: number;
 }
 

@@ -18,7 +18,17 @@ import type { Definitions } from '../metadata/index-definitions.ts';
 import { readEntries, writeEntries } from '../metadata/setting-entries.ts';
 import type { Answers, AnswersDeps, Job } from './answers.ts';
 import type { Indexes } from './indexes.ts';
-import { type Answer, bytesOfHits, bytesOfQuestion, NO_ANSWER, type Question, readOutcome, readQuestion, writeOutcome, writeQuestion } from './messages.ts';
+import {
+  type Answer,
+  bytesOfHits,
+  bytesOfQuestion,
+  NO_ANSWER,
+  type Question,
+  readOutcome,
+  readQuestion,
+  writeOutcome,
+  writeQuestion,
+} from './messages.ts';
 import { Shares } from './shares.ts';
 
 /** The part of `Searches` that answers this node's share of a question. */

@@ -54,8 +54,7 @@ for (const i of [0, 1, 2])
       const pods = [0, 1, 2].map((n) => world.pod('live', n, LOCKS));
       await startWhole(world, pods);
       const twin = world.pod('live', i, LOCKS, ['cluster-announce-ip', pods[i].host]);
-      twin.dnsName = 'elsewhere';
-      await world.start(twin);
+      await world.start(Object.assign(twin, { dnsName: 'elsewhere' }));
       await world.sleep(LONG_MS);
       assert.ok(
         world.said.some((line) => line.includes('stays out of its cluster, because a running member announces')),
