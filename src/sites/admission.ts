@@ -71,7 +71,7 @@ interface SiteFacts {
 /** Thrown if the other end of a link belongs to this site. That is normal, as all nodes may share one list of seeds. */
 export class OwnSiteError extends Error {}
 
-export class Admission {
+export class SiteAdmission {
   private readonly deps: SiteDeps;
   private readonly rpc: Rpc;
   private readonly links: LinksView;

@@ -9,7 +9,7 @@
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import { writeFloors } from '../cluster/consensus/encoding.ts';
 import { Listeners } from '../cluster/events/cluster-events.ts';
-import { Admission, isFormerMember, OwnSiteError } from './admission.ts';
+import { isFormerMember, OwnSiteError, SiteAdmission } from './admission.ts';
 import { Delivery } from './delivery.ts';
 import { messageOf, type SiteDeps } from './deps.ts';
 import { FeedReceiver } from './feed-receiver.ts';
@@ -54,7 +54,7 @@ export class SiteLinks {
   readonly linked = new Listeners<RemoteNode>();
   /** For each replicated map that crosses sites: returns true if a node has not confirmed all of its changes. */
   readonly mapBacklogs: ((node: RemoteNode) => boolean)[] = [];
-  private readonly admission: Admission;
+  private readonly admission: SiteAdmission;
   private readonly introductions = new WeakMap<RemoteNode, Introduction>();
   private dialled = new Set<string>();
   /** The id of the cluster that this node represents on its links; null while it represents none. */
@@ -70,7 +70,7 @@ export class SiteLinks {
     this.sender = new FeedSender(deps);
     this.receiver = new FeedReceiver(deps);
     this.resync = new Resync(deps, bus.exchange);
-    this.admission = new Admission(deps, firstMeeting, this);
+    this.admission = new SiteAdmission(deps, firstMeeting, this);
     this.delivery = new Delivery(deps, this);
     messages.on(HEARTBEAT, (peer, r) => this.onHeartbeat(nodeOf(peer), r));
     messages.on(FEED, (peer, r) => this.receiver.onFeed(nodeOf(peer), r.buf.subarray(r.pos, r.end)));

@@ -32,7 +32,7 @@ import { assert } from '../../base/assert.ts';
 import { pushAll } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
-import { Progress, WHOLE_LOG } from './progress.ts';
+import { VoterProgress, WHOLE_LOG } from './progress.ts';
 import {
   type Append,
   areAlike,
@@ -146,7 +146,7 @@ export class GroupLog {
   private readonly votes = new Map<string, Tail | null>();
   private isInvited = false;
   /** While this node leads: the replication progress of each voter, including this node. */
-  private progress = new Map<string, Progress>();
+  private progress = new Map<string, VoterProgress>();
   /** While this node leads: the index of the last entry of the log that it adopted in the election. */
   private adopted = 0;
   /** While this node leads: the value of `decided` that it last sent to the voters. */
@@ -546,7 +546,7 @@ export class GroupLog {
     this.become('leading');
     this.hasHadLeader = true;
     this.install({ ballot: this.head.promised, first, entries });
-    this.progress = new Map(this.head.configuration.voters.map((voter) => [voter.id, new Progress(this.now)]));
+    this.progress = new Map(this.head.configuration.voters.map((voter) => [voter.id, new VoterProgress(this.now)]));
     this.adopted = this.last;
     this.round = 0;
     this.mustReplicate = true;
@@ -769,7 +769,7 @@ export class GroupLog {
     });
   }
 
-  /** Sets which voters get only heartbeats from this leader, because of their disks (`Progress.isSpared`). */
+  /** Sets which voters get only heartbeats from this leader, because of their disks (`VoterProgress.isSpared`). */
   spare(isSpared: (id: string) => boolean): void {
     for (const [id, progress] of this.progress) progress.isSpared = isSpared(id);
   }

@@ -6,7 +6,7 @@ import { tunable } from '../../base/tunable.ts';
 import { transferMs } from '../bus/fragments.ts';
 import { NO_INDEX } from './protocol.ts';
 
-/** The value of `Progress.next` for a voter that must be sent all entries. It is below the index of any entry. */
+/** The value of `VoterProgress.next` for a voter that must be sent all entries. It is below the index of any entry. */
 export const WHOLE_LOG = 0;
 
 /**
@@ -15,7 +15,7 @@ export const WHOLE_LOG = 0;
  */
 const MAX_UNSAVED_BYTES = tunable('group-unsaved-bytes', 16 * 1024 * 1024, 256);
 
-export class Progress {
+export class VoterProgress {
   /**
    * The index of the last entry in the voter's log on disk under this ballot, or `NO_INDEX` until the voter reports it.
    */

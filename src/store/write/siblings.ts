@@ -48,7 +48,7 @@ export class SiblingWriter {
       const keptBytes = kept.reduce((sum, { data }) => sum + data.length, 0);
       if (kept.length > 1 && keptBytes > keys.wholeKeyBytes * GROWING_SHARE) throw KEY_IS_FULL;
     }
-    const to = keys.strings.beginWrite(value.length);
+    const to = keys.clock.next();
     const o = found ?? keys.ensureObject(db, key, slot);
     const adds: Addition[] = [{ field: REGISTER, data: value, num: deadline, aux: '' }];
     keys.writer.commit(db, o, { ...covered, adds: [...adds, ...seenRecords(seen)] }, to);
@@ -60,7 +60,7 @@ export class SiblingWriter {
     const o = keys.objectOf(db, key, slot) ?? keys.ensureObject(db, key, slot);
     keys.writer.clearHidden(db, o);
     if (!seen.context.covers(o.context())) keys.stringEdits.makePlain(db, o);
-    keys.writer.commit(db, o, { ...coverage(seen), adds: seenRecords(seen) }, keys.strings.beginWrite(0));
+    keys.writer.commit(db, o, { ...coverage(seen), adds: seenRecords(seen) }, keys.clock.next());
   }
 }
 

@@ -48,16 +48,6 @@ export class StringWriter {
   }
 
   /**
-   * Begins a write to a string and returns the write's timestamp. This class and `siblings.ts` call it before they
-   * change a value, so a limit on strings belongs here and may throw. Edits in a cluster (`string-edits.ts`) and writes
-   * from other nodes do not pass through here.
-   * @param _valueBytes The length that the string will have. For a small counter, an upper bound on that length.
-   */
-  beginWrite(_valueBytes: number): number {
-    return this.keys.clock.next();
-  }
-
-  /**
    * Sets a packed string in place, as a fast path of `set`. The key is buf[keyStart, keyEnd), and the value is
    * buf[valueStart, valueEnd). Returns false, with nothing changed, if the caller must use `set`.
    */
@@ -89,7 +79,7 @@ export class StringWriter {
       if (!undoLog.isRecording && keys.packedUndo.proxyOf(address) !== null) return false;
       if (flags & HAS_CONTEXT) {
         if (!keys.sharedStrings.canSet(address, valueEnd - valueStart)) return false;
-        to = this.beginWrite(valueEnd - valueStart);
+        to = this.keys.clock.next();
         keys.sharedStrings.set(db, address, to, deadline, buf, valueStart, valueEnd);
         return true;
       }
@@ -98,12 +88,12 @@ export class StringWriter {
       if (flags & COUNTER && !keys.isSoleMember) return false;
       if (undoLog.isRecording) displaced = packed.entries(address);
       start = packed.from(address);
-      to = this.beginWrite(valueEnd - valueStart);
+      to = this.keys.clock.next();
       address = keys.residents.setRecordValue(db, address, deadline, buf, valueStart, valueEnd);
       packed.setTo(address, to);
     } else {
       if (packed.slab.isFull || !keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)) return false;
-      to = this.beginWrite(valueEnd - valueStart);
+      to = this.keys.clock.next();
       from = start = to - 1;
       address = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, deadline, buf, valueStart, valueEnd);
       packed.setTimestamps(address, me, start, to);
@@ -183,11 +173,11 @@ export class StringWriter {
         const isOwn = isChained && keys.isSoleMember && (flags & COUNTER) === 0;
         if (isOwn && this.rewriteBytes(db, address, packed.deadline(address), String(result))) return result;
         if (!keys.counters.canIncrement(address, delta)) return Number.NaN;
-        keys.counters.increment(db, address, this.beginWrite(DIGITS_BYTES), delta, result);
+        keys.counters.increment(db, address, this.keys.clock.next(), delta, result);
         return result;
       }
     }
-    const to = this.beginWrite(DIGITS_BYTES);
+    const to = this.keys.clock.next();
     if (address === NOT_PACKED) from = to - 1;
     keys.outbox?.add(slot, -1, null, keys.journal);
     const start = address === NOT_PACKED ? to : packed.from(address) + 1;
@@ -266,7 +256,7 @@ export class StringWriter {
    */
   set(db: Database, o: StoredKey | null, key: string, slot: number, value: string, deadline: number): StoredKey {
     const { keys } = this;
-    const to = this.beginWrite(value.length);
+    const to = this.keys.clock.next();
     keys.writer.noteReplaced(db, o);
     if (o === null) o = keys.createObject(db, key, slot);
     o.flags &= ~(RAW | TEXT);
@@ -334,7 +324,7 @@ export class StringWriter {
     const found = keys.objectOf(db, key, slot);
     const deadline = found !== null && keys.isLive(found) ? deadlineOf(found) : 0;
     if (!keys.writesChanges) return this.set(db, found, key, slot, value, deadline);
-    const to = this.beginWrite(value.length);
+    const to = this.keys.clock.next();
     keys.writer.noteReplaced(db, found);
     const o = found ?? keys.createObject(db, key, slot);
     o.flags &= ~(RAW | TEXT);
@@ -400,7 +390,7 @@ export class StringWriter {
     const { undoLog } = keys;
     if (o === null) o = keys.ensureObject(db, key, slot);
     keys.writer.prepareAddition(db, o);
-    const to = this.beginWrite(result.length);
+    const to = this.keys.clock.next();
     o.flags = (o.flags & ~(RAW | TEXT)) | (float ? TEXT : 0);
     const isOnlyRun = o.hasOneInterval && (o.to === 0 || ((o.flags & COUNTER) !== 0 && keys.canFollow(o.actor, o.to)));
     const s = expandToState(o);
@@ -473,7 +463,7 @@ export class StringWriter {
       this.setKeepingDeadline(db, o.key, o.slot, head + patch + old.slice(offset + patch.length)).flags |= RAW;
       return;
     }
-    const timestamp = this.beginWrite(end);
+    const timestamp = this.keys.clock.next();
     const bytes = this.growBytes(o, end);
     bytes.latin1Write(patch, offset);
     // If the patch begins past the old end, the zeros before it are written too.
@@ -497,7 +487,7 @@ export class StringWriter {
       for (let e = s.get(field); e !== null; e = e.next) removes.push(refOf(e));
       adds.push({ field, data: '', num, aux: '' });
     }
-    keys.writer.commit(db, o, { removes, adds }, this.beginWrite(shown.length), shown);
+    keys.writer.commit(db, o, { removes, adds }, this.keys.clock.next(), shown);
     return true;
   }
 
