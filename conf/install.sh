@@ -1,7 +1,8 @@
 #!/bin/sh
 # Installs the node whose files lie beside this script, and starts it under systemd. `gramme init` writes those files.
 # Run it as root, on a machine that has the package: npm install --global ./gramme-*.tgz
-# A later run installs the certificate again, and has the node load it. It keeps the configuration, the unit and the data.
+# A later run installs the certificate again, and has the node load it. It keeps the configuration, the unit and the data,
+# and does not start a node that was stopped.
 set -eu
 cd "$(dirname "$0")"
 umask 022
@@ -77,7 +78,7 @@ put node.crt
 [ ! -f grown.conf ] || [ -e "$ETC/grown.conf" ] || put grown.conf
 [ -e "$ETC/ca.crt" ] && [ -e "$ETC/gramme.conf" ] || put ca.crt
 if [ ! -e "$ETC/gramme.conf" ]; then
-  rm -f "$ETC/installed-for"
+  rm -f "$ETC/installed-for" "$ETC/has-run"
   echo "$identity" >"$ETC/installed-for"
   put gramme.conf
   [ -z "$(ls -A /var/lib/gramme 2>/dev/null)" ] ||
@@ -95,6 +96,10 @@ fi
 systemctl daemon-reload
 if systemctl is-active --quiet gramme; then
   systemctl reload gramme
+elif [ -e "$ETC/has-run" ]; then
+  # The operator may have removed this node from its cluster, which it would join again.
+  echo "The files are installed. The service was stopped, and stays so. To start it, run: systemctl start gramme"
+  exit 0
 else
   systemctl reset-failed gramme 2>/dev/null || true
   systemctl enable --quiet --now gramme
@@ -114,4 +119,5 @@ node -e '
   setTimeout(() => process.exit(1), seconds * 1000);
 ' "$host" "$port" "$WAIT_SECONDS" ||
   fail "the node does not present its certificate at port $port after $WAIT_SECONDS s. Its log says why: journalctl -u gramme"
+: >"$ETC/has-run"
 echo "The node $host runs, and presents the certificate of this folder."

@@ -21,6 +21,8 @@ import { Network } from './network.ts';
 
 const skip = isolate();
 const NAT_ADDRESS = '198.51.100.200';
+/** A first seed would found a cluster this long after it has logged that it waits. */
+const FOUNDS_ALONE_MS = 5000;
 const SETTLE_MS = 3 * DEADLINE_MS;
 let made: { prefix: string; network: Network } | undefined;
 
@@ -244,12 +246,15 @@ longTest(
 
     await host.run('systemctl', 'stop', 'gramme');
     await operator.installAll([host]);
+    assert.equal(host.pid, null);
+    await host.run('systemctl', 'start', 'gramme');
     await eventually(async () => assert.equal(await redis.get('kept'), 'yes'));
 
     // The server has a peer now, so with a new disk it must not serve alone.
-    await host.run('sh', '-c', 'systemctl stop gramme && rm -r /var/lib/gramme');
-    await operator.installAll([host]);
-    await eventually(() => assert.match(host.log, /it takes 2 to found one/));
+    await host.run('sh', '-c', 'systemctl stop gramme && rm -r /var/lib/gramme && systemctl start gramme');
+    await eventually(() => assert.match(host.log, /waiting to join a cluster: seeds can't be reached: other/));
+    await sleep(FOUNDS_ALONE_MS);
+    assert.equal(host.log.match(/founding a cluster/g)!.length, 1);
   },
 );
 

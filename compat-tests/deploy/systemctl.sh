@@ -18,7 +18,7 @@ start() {
 case $* in
 show-environment | daemon-reload | 'reset-failed gramme') ;;
 'is-active --quiet gramme') [ -s $PID ] ;;
-'enable --quiet --now gramme') start ;;
+'enable --quiet --now gramme' | 'start gramme') start ;;
 'reload gramme') MAINPID=$(cat $PID) sh -c "$(setting ExecReload)" ;;
 'stop gramme')
   kill "$(cat $PID)"

@@ -120,7 +120,12 @@ test('odd characters in prefixes and in the path stay text', async (t) => {
     const own = ['bind', 'metrics-bind', 'dir', 'tls-key-file'].map((directive) => config.get(directive));
     assert.deepEqual(own, [host, host, `${out}/${host}/data`, `${out}/${host}/node.key`]);
   }
-  assert.equal(configOf('127.0.0.11').num('cluster-founders'), 2);
+  assert.equal((await init('--add', '127.0.0.13')).code, 0);
+  const founding = (host: string) => [
+    configOf(host).list('cluster-seeds').length,
+    configOf(host).num('cluster-founders'),
+  ];
+  assert.deepEqual(['127.0.0.11', '127.0.0.12', '127.0.0.13'].map(founding).join(' '), '2,2 2,2 3,3');
   assert.equal(variable('ops.env', 'GRAMME_CACERT'), `${out}/ca.crt`);
 });
 
@@ -200,6 +205,8 @@ test('a further node has the edits of the others, but none of their own lines', 
   assert.deepEqual(Object.fromEntries(differing), {
     'cluster-host': '10.0.0.2',
     'cluster-zone': '',
+    'cluster-seeds': 'a.example.org:16379 10.0.0.2:16379',
+    'cluster-founders': '2',
     'cluster-announce-ip': '10.0.0.2',
     'cluster-announce-hostname': '',
   });

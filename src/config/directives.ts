@@ -452,7 +452,7 @@ export const SECTIONS: Record<string, Row[]> = {
       '1',
       'start',
       integer(1n, 4096n),
-      'Number of new nodes that must reach each other to found a cluster. Set it to a majority of the first nodes, so that a node that has lost its disk waits for its cluster, and does not serve alone.',
+      'Number of new nodes that it takes to found a cluster, counting this node and the seeds that it reaches. Set it to a majority of the seeds, so that a node that has lost its disk waits for its cluster, and does not serve alone.',
     ],
     [
       'cluster-secret',

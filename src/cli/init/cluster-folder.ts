@@ -14,7 +14,7 @@ import { flawOf, type Identity, isForAnother } from './certificates.ts';
 import { type Host, readHost } from './hosts.ts';
 import { appEnv, CLIENT_PROGRAM, opsEnv } from './logins.ts';
 import { MODES, type NewFile } from './new-files.ts';
-import { GROWN_FILE, GROWN_TEXT, type Secrets } from './node-config.ts';
+import { GROWN_FILE, grownText, type Secrets } from './node-config.ts';
 
 const TOP_FILES = ['ca.crt', 'ca.key', 'ops.env', 'app.env', 'client.mjs'];
 
@@ -92,8 +92,8 @@ export class ClusterFolder {
   }
 
   /** Returns the file that keeps a former single server from founding a cluster again, unless the folder has that file. */
-  grownFiles({ folder }: Host): NewFile[] {
-    const file = { path: this.pathOf(folder, GROWN_FILE), content: GROWN_TEXT, mode: MODES.plain };
+  grownFiles({ folder }: Host, seeds: readonly string[]): NewFile[] {
+    const file = { path: this.pathOf(folder, GROWN_FILE), content: grownText(seeds), mode: MODES.plain };
     return fs.existsSync(file.path) ? [] : [file];
   }
 

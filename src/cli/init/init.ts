@@ -98,15 +98,19 @@ async function add(folder: ClusterFolder, hosts: readonly Host[], options: InitO
   const { isLocal } = model;
   if (options.local && !isLocal) throw new UsageError(`the cluster in ${folder.given} was not made with --local`);
   checkHosts([...earlier, ...hosts], isLocal);
-  const onlySeed = model.config.get('cluster-seeds');
-  const founder = earlier.find(({ name }) => formatAddress(name, PORTS.bus) === onlySeed);
-  const files = founder === undefined ? [] : folder.grownFiles(founder);
-  const grown = files.length > 0 ? founder! : null;
+  const busPort = model.config.num('cluster-port') || PORTS.bus;
+  const seeds = [...earlier, ...hosts].map(({ name }) => formatAddress(name, busPort));
+  const wasSingle = earlier.length === 1 && model.config.list('cluster-seeds').length === 1;
+  const files = wasSingle ? folder.grownFiles(model.host, seeds) : [];
+  const grown = files.length > 0 ? model.host : null;
   let expiry = new Date();
   for (const host of hosts) {
     folder.expectRoomFor(host);
     const node = await issue(authority, host, newKey());
-    const config = Buffer.from(configLike(model.text, host, isLocal ? folder.pathOf(host.folder) : null), 'latin1');
+    const config = Buffer.from(
+      configLike(model.text, host, isLocal ? folder.pathOf(host.folder) : null, seeds),
+      'latin1',
+    );
     for (const file of folder.nodeFiles(host, config, node, authority)) files.push(file);
     expiry = expiryOf(node.certificate);
   }

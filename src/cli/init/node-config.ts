@@ -54,19 +54,25 @@ function ownLines({ name, isAddress }: Host, localFolder: string | null): string
 
 /** A single server that gets further nodes gets this file too, because its `gramme.conf` is never overwritten. */
 export const GROWN_FILE = 'grown.conf';
-export const GROWN_TEXT = `# This node has peers now. If it loses its disk, it waits for them, and does not serve alone.
-cluster-founders 2
-`;
+/** Unlike a plain path, a pattern may match nothing. */
+const GROWN_PATTERN = '[g]rown.conf';
+const MAJORITY_HEADING =
+  '# It takes a majority of the nodes to found the cluster. So a node that has lost its disk does not serve alone.';
+const INCLUDE_HEADING = '# gramme init --add writes this file when the cluster grows.';
+const GROWN_HEADING =
+  '# The cluster has grown to these nodes. It takes all of them to found another, so an empty node waits for this one.';
+
+/** Returns the lines by which a node finds a cluster that has grown to these bus addresses. */
+export function grownText(seeds: readonly string[]): string {
+  return `${GROWN_HEADING}\ncluster-seeds ${seeds.join(' ')}\ncluster-founders ${seeds.length}\n`;
+}
 
 function foundingBlock({ length }: readonly Host[], localFolder: string | null): string {
-  if (length > 1)
-    return `# It takes a majority of the nodes to found the cluster. So a node that has lost its disk does not serve alone.
-cluster-founders ${Math.floor(length / 2) + 1}`;
+  if (length > 1) return `${MAJORITY_HEADING}\ncluster-founders ${Math.floor(length / 2) + 1}`;
   const literal = (name: string) => (isPattern(name) ? name.replace(/[*?[\]\\]/g, '\\$&') : name);
   const folder = (localFolder ?? INSTALLED_FOLDER).split('/').map(literal).join('/');
-  // Unlike a plain path, a pattern may match nothing.
-  return `# gramme init --add writes this file when the cluster grows.
-include ${quoteWord(`${folder}/${GROWN_FILE.replace(/^./, '[$&]')}`)}`;
+  return `${INCLUDE_HEADING}
+include ${quoteWord(`${folder}/${GROWN_PATTERN}`)}`;
 }
 
 function profileBlock({ hosts, isDurable }: Choices): string {
@@ -85,7 +91,7 @@ port 0
 tls-port ${PORTS.client}
 tls-auth-clients no
 tls-cluster yes`,
-    `# The nodes find each other at these bus addresses, and join without waiting for an operator.
+    `# The nodes find each other at the bus addresses of the seeds, and join without waiting for an operator.
 cluster-port ${PORTS.bus}
 cluster-seeds ${hosts.map(({ name }) => formatAddress(name, PORTS.bus)).join(' ')}
 cluster-auto-join yes
@@ -122,13 +128,23 @@ export function configFor(host: Host, localFolder: string | null, choices: Choic
   return `${[[OWN_HEADING, ...ownLines(host, localFolder)].join('\n'), ...sharedBlocks(choices, secrets, localFolder)].join('\n\n')}\n`;
 }
 
-/** Returns the file of a further node. Both that file and `model`, the file of another node, have a character for each byte. */
-export function configLike(model: string, host: Host, localFolder: string | null): string {
+/**
+ * Returns the file of a further node. Both that file and `model`, the file of another node, have a character for each
+ * byte.
+ * @param seeds the bus addresses of all nodes, including the new ones
+ */
+export function configLike(model: string, host: Host, localFolder: string | null, seeds: readonly string[]): string {
   const directiveOf = (line: string) => /^[ \t]*([\w-]*)/.exec(line)![1].toLowerCase();
   const own = ownLines(host, localFolder);
-  const replaced = new Set(own.map(directiveOf));
+  const replaced = new Set([...own.map(directiveOf), 'cluster-seeds', 'cluster-founders']);
+  const headings = [OWN_HEADING, MAJORITY_HEADING, INCLUDE_HEADING, GROWN_HEADING];
   const isShared = (line: string) =>
-    line !== OWN_HEADING && !replaced.has(directiveOf(line)) && !OF_ONE_NODE.test(directiveOf(line));
+    !headings.includes(line) &&
+    !replaced.has(directiveOf(line)) &&
+    !OF_ONE_NODE.test(directiveOf(line)) &&
+    !(directiveOf(line) === 'include' && line.includes(GROWN_PATTERN));
   const head = [OWN_HEADING, ...own].map((line) => Buffer.from(line).latin1Slice());
-  return [...head, ...model.split(/\r?\n/).filter(isShared)].join('\n');
+  return [...head, ...model.split(/\r?\n/).filter(isShared), '', grownText(seeds)]
+    .join('\n')
+    .replace(/\n{3,}/g, '\n\n');
 }

@@ -152,7 +152,8 @@ export class JoinAcceptor {
   private async admitJoiners(): Promise<void> {
     const { membership } = this;
     const { layout, n } = membership.ring;
-    const asked = [...this.joiners.values()];
+    // A request may be older than its node's admission and its wish to leave again.
+    const asked = [...this.joiners.values()].filter(({ member }) => !membership.isLeaving(member.id));
     this.joiners.clear();
     if (layout === null || !membership.isMember) return;
     const admitted = asked

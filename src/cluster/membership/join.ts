@@ -6,7 +6,7 @@
  * nodes (nodes without a cluster) reach each other, the one with the lowest id founds the cluster, once all seeds have
  * been reached or a timeout has passed. The first seed may also found a cluster alone. If this results in several
  * clusters, they merge when they meet (`cluster-merge.ts`). A node that has lost its disk can't tell that its cluster
- * exists, so `cluster-founders` sets how many fresh nodes it takes to found one.
+ * exists, so `cluster-founders` sets how many of its seeds it takes to found one.
  *
  * This file also handles all links to *strangers*: nodes that are not in this node's cluster, or are in another era of
  * it (`cluster/bus/link-policy`). Such a link carries no keys, and JOIN is its only RPC.
@@ -228,7 +228,7 @@ export class Join {
     // could never merge with that one, and would serve clients separately.
     if (this.unreachedSeeds().some((why) => why.endsWith(CLOSE_TEXTS.groups))) return;
     const fresh = [...this.strangers.keys()];
-    if (fresh.length + 1 < this.deps.options.founders) return;
+    if (!this.hasFounders) return;
     if (fresh.length === 0) {
       if (reached[0]?.isOwn !== false && waited > 2 * FOUND_AFTER_MS) this.foundCluster([]);
       return;
@@ -236,6 +236,16 @@ export class Join {
     if (fresh.some((id) => id < self) || (waited < FOUND_AFTER_MS && !reached.every((x) => x.isComplete))) return;
     const others = fresh.map((id) => this.membership.memberOf(id)).filter((m) => m !== null);
     if (others.length === fresh.length) this.foundCluster(others);
+  }
+
+  /**
+   * True if this node and the seeds that it reaches are enough to found a cluster. Other nodes do not count, because a
+   * node that is being added would otherwise vouch for a seed that has lost its disk.
+   */
+  private get hasFounders(): boolean {
+    const { bus, seeds, options } = this.deps;
+    const links = seeds.list.flatMap((seed) => seeds.addressesOf(seed)).flatMap((x) => bus.dialer.linkAt(x) ?? []);
+    return new Set(links.map(({ nodeId }) => nodeId)).size + 1 >= options.founders;
   }
 
   /** Returns one line for each unreachable seed, with the seed and the reason. */
@@ -255,9 +265,7 @@ export class Join {
     const { autoJoin, founders } = this.deps.options;
     const why = 'no reachable node belongs to a cluster';
     if (!autoJoin) return `${why}: run gramme plan and gramme commit to create one`;
-    return this.strangers.size + 1 < founders
-      ? `${why}, and it takes ${founders} to found one (cluster-founders)`
-      : why;
+    return this.hasFounders ? why : `${why}, and it takes ${founders} seeds to found one (cluster-founders)`;
   }
 
   /** The evidence that a separate cluster exists which should be one with this cluster, or null if there is none. */

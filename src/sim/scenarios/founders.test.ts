@@ -16,14 +16,14 @@ async function startWhole(world: Pods, pods: readonly Pod[]): Promise<void> {
 
 /**
  * The first `lost` of `size` nodes get new disks, and start while the others are down.
- * @param seeds the number of nodes that are seeds
+ * @param added the number of further nodes that start meanwhile, and are no seeds of the others
  */
-function loseDisks(size: number, lost: number, seeds: number): Promise<void> {
-  const world = new Pods(size + seeds);
+function loseDisks(size: number, lost: number, added: number): Promise<void> {
+  const world = new Pods(size + added);
   const names = Array.from({ length: size }, (_, i) => `live-${i}.live`);
   const directives = [
     LOCKS,
-    ['cluster-seeds', ...names.slice(0, seeds).map((name) => `${name}:16379`)],
+    ['cluster-seeds', ...names.map((name) => `${name}:16379`)],
     ['cluster-founders', String(Math.floor(size / 2) + 1)],
     ['cluster-n', String(size)],
   ];
@@ -32,6 +32,8 @@ function loseDisks(size: number, lost: number, seeds: number): Promise<void> {
     await startWhole(world, old);
     for (const pod of old) await world.stop(pod);
     const empty = names.slice(0, lost).map((_, i) => world.pod('live', i, ...directives));
+    for (let i = size; i < size + added; i++)
+      empty.push(world.pod('live', i, ...directives, ['cluster-founders', String(size + added)]));
     for (const pod of empty) await world.start(pod);
     await world.sleep(LONG_MS);
     for (const pod of empty) assert.match(String(await world.ask(pod, 'SET', 'lock:a', 'second', 'NX')), /^-LOADING/);
@@ -43,9 +45,11 @@ function loseDisks(size: number, lost: number, seeds: number): Promise<void> {
   });
 }
 
-test('the first seed waits for its cluster after the loss of its disk', () => loseDisks(3, 1, 3));
-longTest('the only seed waits for its cluster after the loss of its disk', () => loseDisks(3, 1, 1));
-longTest('two nodes of five wait for their cluster after the loss of their disks', () => loseDisks(5, 2, 5));
+test('the first seed waits for its cluster after the loss of its disk', () => loseDisks(3, 1, 0));
+longTest('nodes that are being added do not found a cluster with a seed that has lost its disk', () =>
+  loseDisks(3, 1, 2),
+);
+longTest('two nodes of five wait for their cluster after the loss of their disks', () => loseDisks(5, 2, 0));
 
 for (const i of [0, 1, 2])
   longTest(`a node with the configuration of running member ${i} stays out, also while that member restarts`, () => {
