@@ -292,10 +292,11 @@ test('without a member no backup is made, and the tool names it', async () => {
   assert.ok(!fs.existsSync(backup));
 });
 
-test('the systemd unit lets the server write where its header and the docs send backups and the configuration', () => {
+test('the systemd unit lets the server write where the docs send backups and the configuration', () => {
   const unit = fs.readFileSync(path.join(ROOT, 'conf/gramme.service'), 'utf8');
   const writable = /^ReadWritePaths=(.*)$/m.exec(unit)![1].replaceAll('-/', '/').split(' ');
-  const owned = /install -d .*-o gramme -g gramme (.*)$/m.exec(unit)![1].split(' ');
+  const steps = fs.readFileSync(path.join(ROOT, 'docs/DEPLOYING.md'), 'utf8');
+  const owned = /install -d .*-o gramme -g gramme (.*)$/m.exec(steps)![1].split(' ');
   const page = fs.readFileSync(path.join(ROOT, 'docs/BACKUP.md'), 'utf8');
   const backups = [...page.matchAll(/gramme backup (\/\S+)/g)].map(([, directory]) => directory);
   assert.ok(backups.length > 0);
