@@ -76,7 +76,7 @@ for (const fault of cases<'stop' | 'kill' | 'isolate'>(['stop'], ['kill', 'isola
   });
 
 longTest('under auto the master stays where it is, although another node is preferred', () => {
-  const s = new SentinelScene(3);
+  const s = new SentinelScene(3, [['cluster-coordinators', 'auto']]);
   return s.play(async () => {
     await s.begin();
     const wantLead = () => {
