@@ -169,7 +169,7 @@ export class RequestParser {
     if (found === expected) {
       if (this.saved !== null) this.restoreOffsets(offsets, start);
       argv.argc = found;
-      argv.databases = null;
+      argv.keyList = null;
       this.expected = 0;
       this.bulk = -1;
       this.at = 0;

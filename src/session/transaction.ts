@@ -43,7 +43,7 @@ export class Transaction {
   /** True if an `EVAL` is queued. */
   hasScript = false;
   /** The SHA1s of the scripts that this node has cached only because a queued `EVAL` has brought them. */
-  readonly newScripts = new Set<string>();
+  newScripts: Set<string> | null = null;
   /** True if a `SCRIPT` command is queued. */
   hasScriptCommand = false;
 

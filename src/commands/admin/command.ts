@@ -162,7 +162,7 @@ function list(c: CommandContext): void {
 }
 
 /** Parses the request that begins at argument 2. Returns the request, its command and the positions of its keys. */
-function inner(c: CommandContext): { spec: CommandSpec; request: Argv; positions: number[] } {
+function inner(c: CommandContext): { spec: CommandSpec; request: Argv; positions: readonly number[] } {
   const { table } = c;
   const request = Argv.from(c.argv.strings(2));
   let found = named(c, request.str(0));

@@ -167,7 +167,7 @@ export interface CommandSpec {
   /** The position of an argument that names a second database, in which the command also uses its key. */
   databaseAt?: number;
   /** Returns the positions of the keys. Needed if `keys` cannot describe the positions, because options move them. */
-  getKeys?: (argv: Argv, table: CommandTable) => number[];
+  getKeys?: (argv: Argv, table: CommandTable) => readonly number[];
   /** Which arguments are pub/sub channels, for the ACL check. */
   channels?: Channels;
   /** Returns the option with which the request reads keys that it does not name, or null if there is no such option. */
@@ -328,7 +328,7 @@ export interface CommandContext {
    * Runs `parts` as nested commands of this one, each in the given database, and appends their replies in order. Throws
    * `Abort` if the parts have written more than `maxBytes` and all their writes can still be undone.
    */
-  inOne(parts: readonly (readonly [db: number, argv: Argv])[], maxBytes: number): void;
+  inOne(parts: readonly Part[], maxBytes: number): void;
   /**
    * Runs one nested command and appends its reply. If the reply is asynchronous, returns a promise of the function that
    * writes the reply.
@@ -391,4 +391,11 @@ export interface CommandContext {
    * that writes the reply, or rejects with a ReplyError that is sent as the reply.
    */
   defer(work: Promise<(out: ReplyWriter) => void>): void;
+}
+
+/** A command of a transaction. `db` is the client's number of the database that is selected when it runs. */
+export interface Part {
+  readonly db: number;
+  readonly command: Command;
+  readonly argv: Argv;
 }

@@ -28,12 +28,12 @@ export class NamedKeys {
   constructor(whole: Argv, table: CommandTable) {
     this.whole = whole;
     this.table = table;
-    const positions = table.keyPositions(table.find(whole)!.spec, whole) ?? NO_POSITIONS;
+    const positions = whole.keyList?.positions ?? table.keyPositions(table.find(whole)!.spec, whole)!;
     this.original.replaceBy(whole);
-    this.original.databases = whole.databases;
+    this.original.keyList = whole.keyList;
     this.compared = positions.length <= MAX_COMPARED_KEYS ? positions : NO_POSITIONS;
     if (this.compared !== positions)
-      for (const i of positions) (this.names[whole.databases!.get(i)!] ??= new Set()).add(whole.str(i));
+      for (const i of positions) (this.names[whole.keyList!.databaseAt(i)!] ??= new Set()).add(whole.str(i));
   }
 
   /** The number of keys that this run and earlier runs have added. A transaction's watched keys count too. */
@@ -44,7 +44,7 @@ export class NamedKeys {
 
   has(db: number, key: string): boolean {
     const { original } = this;
-    for (const i of this.compared) if (original.equals(i, key) && original.databases!.get(i) === db) return true;
+    for (const i of this.compared) if (original.equals(i, key) && original.keyList!.databaseAt(i) === db) return true;
     return this.names[db]?.has(key) ?? false;
   }
 

@@ -302,8 +302,8 @@ export class CommandTable {
   }
 
   /** Returns the positions of a request's keys, or null if the arguments are invalid. */
-  keyPositions(spec: CommandSpec, argv: Argv): number[] | null {
-    argv.databases = null;
+  keyPositions(spec: CommandSpec, argv: Argv): readonly number[] | null {
+    if (argv.keyList !== null) return argv.keyList.positions;
     if (spec.getKeys !== undefined) return spec.getKeys(argv, this);
     const positions: number[] = [];
     for (const k of spec.keys ?? []) if (!findKeys(k, argv, positions)) return null;

@@ -126,11 +126,12 @@ function databaseArgument(c: CommandContext, i: number): Database {
 
 /** Returns the key positions of COPY. With the option DB, it also records the destination's database in `argv`. */
 function keysOfCopy(argv: Argv, table: CommandTable): number[] {
+  const positions = [1, 2];
   for (let i = 3; i + 1 < argv.argc; i++) {
     const n = argv.is(i, 'DB') ? argv.int(++i) : -1;
-    if (n >= 0 && n < table.databases) argv.databases = new Map([[2, n]]);
+    if (n >= 0 && n < table.databases) argv.keyList = { positions, databaseAt: (at) => (at === 2 ? n : undefined) };
   }
-  return [1, 2];
+  return positions;
 }
 
 function copy(c: CommandContext): void {

@@ -84,7 +84,8 @@ function bodyOf(c: CommandContext, how: By): Argv {
     const added = server.scripts.addedCount;
     script = server.scripts.add(buf.subarray(offsets[2], offsets[3]), false);
     sha = script.sha;
-    if (server.scripts.addedCount > added) client.transaction?.newScripts.add(sha);
+    if (server.scripts.addedCount > added && client.transaction !== null)
+      (client.transaction.newScripts ??= new Set()).add(sha);
   }
   const known = how === 'function' ? server.functions.find(sha)?.library : script;
   if (known?.seesAllKeys !== false) (client.transaction ?? client.routing).seesMore = true;

@@ -21,7 +21,7 @@ export function callsBeforeTheirScript({ server, table }: CommandContext, transa
   const brought = new Set<string>();
   const waiting = new Map<string, Argv[]>();
   let isFlushed = false;
-  const wasCached = (sha: string) => cache.isLoaded(sha) || (!!cache.get(sha) && !transaction.newScripts.has(sha));
+  const wasCached = (sha: string) => cache.isLoaded(sha) || (!!cache.get(sha) && !transaction.newScripts?.has(sha));
   const bring = (sha: string) => {
     for (const call of waiting.get(sha) ?? []) early.add(call);
     waiting.delete(sha);

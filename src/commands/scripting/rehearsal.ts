@@ -13,9 +13,8 @@
  * script. A restart would otherwise show that command's effect to the commands before it.
  */
 import { ReplyError } from '../../base/errors.ts';
-import type { Argv } from '../../resp/argv.ts';
 import type { Database } from '../../store/keyspace/database.ts';
-import type { CommandContext } from '../core/command.ts';
+import type { CommandContext, Part } from '../core/command.ts';
 import type { Command } from '../core/table.ts';
 
 export const WAITS_AFTER_FLUSH = new ReplyError(
@@ -64,13 +63,15 @@ export function needsRehearsal(c: CommandContext, flush: Command, db: Database |
 }
 
 /** Like `needsRehearsal`, for a transaction that is about to begin. The keys that it names are already in memory. */
-export function transactionNeedsRehearsal(c: CommandContext, parts: readonly [db: number, part: Argv][]): boolean {
-  const commands = parts.map(([, part]) => c.table.resolve(part)!);
+export function transactionNeedsRehearsal(c: CommandContext, parts: readonly Part[]): boolean {
+  // Every command with keys can be undone.
+  if (parts.every(({ command }) => command.keyed)) return false;
+  const commands = parts.map(({ command }) => command);
   const lasting = commands.findIndex(isLasting);
   if (lasting >= 0 && commands.findLastIndex(findsKeys) > lasting) return !c.client.progress?.isRehearsed;
   const at = commands.findIndex(isFlush);
   if (at < 0) return false;
   const maySwap = commands.slice(0, at).some(findsKeys);
-  const db = maySwap ? null : c.keys.databasesByNumber[parts[at][0]];
+  const db = maySwap ? null : c.keys.databasesByNumber[parts[at].db];
   return at < parts.length - 1 && commands.some(findsKeys) && needsRehearsal(c, commands[at], db);
 }

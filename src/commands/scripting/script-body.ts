@@ -6,7 +6,7 @@
  * their command is being dispatched, like the arguments that the parser supplies. Whoever keeps a body copies it.
  */
 import { copyBytes, putText, workBuffer } from '../../base/bytes.ts';
-import { Argv } from '../../resp/argv.ts';
+import { Argv, type KeyList } from '../../resp/argv.ts';
 import type { CommandContext, NeededKey } from '../core/command.ts';
 
 /** The suffix that turns the name of a command into the name of its body. */
@@ -92,11 +92,12 @@ export function asSent({ server }: CommandContext, argv: Argv): Argv {
   return Argv.from([name, given, argv.part(keys, argv.argc - keys)]);
 }
 
-/** The databases of a body's keys, by argument index. Routing asks for them often, and a map is slow to fill. */
-class KeyDatabases {
+/** The keys of a script's body: first the unnamed ones, and then the named ones. */
+class ScriptKeys implements KeyList {
+  readonly positions: number[];
   /** The named keys are the arguments [first, end), and are all in the database `db`. */
-  readonly first: number;
-  readonly end: number;
+  private readonly first: number;
+  private readonly end: number;
   private readonly db: number;
   /** The databases of the unnamed keys, or null if there are none. */
   private readonly unnamed: number[] | null = null;
@@ -106,19 +107,20 @@ class KeyDatabases {
     this.end = this.first + argv.int(fixed + KEYS);
     this.db = argv.int(fixed + DB);
     for (let i = 2; i < fixed; i += 2) (this.unnamed ??= []).push(argv.int(i));
+    this.positions = positionsOf(fixed, this.first, this.end);
   }
 
-  get(i: number): number | undefined {
+  databaseAt(i: number): number | undefined {
     if (i >= this.first) return i < this.end ? this.db : undefined;
     return i >= 3 && i % 2 === 1 ? this.unnamed?.[(i - 3) >> 1] : undefined;
   }
 }
 
-export function keysOfBody(argv: Argv): number[] {
-  const fixed = fixedAt(argv);
-  const databases = new KeyDatabases(argv, fixed);
-  argv.databases = databases;
-  const { first, end } = databases;
+export function keysOfBody(argv: Argv): readonly number[] {
+  return (argv.keyList ??= new ScriptKeys(argv, fixedAt(argv))).positions;
+}
+
+function positionsOf(fixed: number, first: number, end: number): number[] {
   // The first `push` would make room for sixteen more positions.
   if (fixed === 2 && end === first + 1) return [first];
   const positions: number[] = [];
@@ -155,7 +157,7 @@ function emptyBody(c: CommandContext, argc: number, bytes: number): Argv {
   reused.buf = reusedBytes;
   reused.offsets = reusedOffsets;
   reused.argc = 0;
-  reused.databases = null;
+  reused.keyList = null;
   return reused;
 }
 

@@ -13,15 +13,16 @@ import type { Client } from '../../session/client.ts';
 import { ANY_KEY, Transaction, type Watched, widerOf } from '../../session/transaction.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { NO_LEAVES } from '../../store/keyspace/database.ts';
-import { usesLeaves } from '../collections/by-leaves.ts';
-import { Abort, type CommandContext, family, RunAgain } from '../core/command.ts';
+import { NOT_PACKED } from '../../store/memory/slab.ts';
+import { Abort, type CommandContext, family, type Part, RunAgain } from '../core/command.ts';
 import { refusalOf, rightsOf } from '../core/permission.ts';
 import type { Command, CommandTable } from '../core/table.ts';
 import { callsBeforeTheirScript } from './later-scripts.ts';
-import { reachOf } from './reach.ts';
+import { traitsOf } from './queued-traits.ts';
 import { isFlush, transactionNeedsRehearsal, WAITS_AFTER_FLUSH } from './rehearsal.ts';
 import { withKeys } from './script-body.ts';
 import { NO_SCRIPT } from './script-cache.ts';
+import { TransactionBody } from './transaction-body.ts';
 import { ANY_MARK, isUnchanged, MARKS, marks, watch } from './watch.ts';
 
 const NESTED = new ReplyError('ERR MULTI calls can not be nested');
@@ -31,11 +32,6 @@ const NOT_INSIDE = new ReplyError('ERR Command not allowed inside a transaction'
 const TOO_LARGE = new ReplyError(
   'ERR the transaction is larger than client-query-buffer-limit; split it, or raise that limit',
 );
-
-/** The commands that run at once between MULTI and EXEC, instead of being queued. */
-const AT_ONCE = new Set(['multi', 'exec', 'discard', 'watch', 'quit', 'reset']);
-/** The connection commands that any node can answer. */
-const ANYWHERE = new Set(['ping', 'echo']);
 
 /** The heap memory of a queued command, and of each of its arguments, in bytes. */
 const QUEUED_BYTES = 350;
@@ -51,18 +47,14 @@ const DISK_IS_FULL = discarded(READ_ONLY_DISK.message);
 
 /** Returns true if the command must be queued until EXEC. */
 export function isQueued(client: Client, command: Command): boolean {
-  return client.transaction !== null && !AT_ONCE.has(command.spec.name);
-}
-
-/** Returns true if the command reports on the node that runs it, as INFO does. */
-function isAboutNode({ keyed, write, listsKeys, name, spec }: Command): boolean {
-  return (spec.group === 'server' || spec.group === 'cluster') && !keyed && !write && !listsKeys && name !== 'time';
+  return client.transaction !== null && !traitsOf(command).runsAtOnce;
 }
 
 /** Queues a command whose name and arity are valid. */
 export function queue({ client, keys, server }: CommandContext, command: Command, argv: Argv): void {
   const transaction = client.transaction!;
-  if (command.spec.flags.includes('no_multi')) throw NOT_INSIDE;
+  const traits = traitsOf(command);
+  if (traits.isForbidden) throw NOT_INSIDE;
   const own = argv.copy();
   // A command that is refused takes no memory, and so is not counted.
   const bytes = transaction.bytes + own.buf.length;
@@ -74,17 +66,13 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   transaction.bytes = bytes;
   transaction.heapBytes += heapBytes;
   transaction.commands.push({ db: transaction.db, argv: own });
-  const { group, name, flags } = command.spec;
-  // Commands about the connection, its subscriptions, users or settings must run on this node. Publishing need not.
-  const isOwn = group === 'pubsub' ? !command.publishes : group === 'connection' && !ANYWHERE.has(name);
-  const needsUser = command.fullName.startsWith('acl|') || command.fullName === 'dynamo|sites';
-  if (isOwn || needsUser || flags.includes('admin')) transaction.concernsConnection = true;
-  if (isAboutNode(command)) transaction.asksNode = true;
-  if (command.fullName.startsWith('script|')) transaction.hasScriptCommand = true;
+  if (traits.concernsConnection) transaction.concernsConnection = true;
+  if (traits.asksNode) transaction.asksNode = true;
+  if (traits.isScriptCommand) transaction.hasScriptCommand = true;
   if (command.follows) transaction.seesMore = true;
   // A script's reach was determined from its source.
-  if (!command.usesAnyKey) transaction.reach = widerOf(transaction.reach, reachOf(command));
-  if (name !== 'select') return;
+  if (!command.usesAnyKey) transaction.reach = widerOf(transaction.reach, traits.reach);
+  if (command.name !== 'select') return;
   const db = own.int(1);
   if (db >= 0 && db < keys.databasesByNumber.length) transaction.db = db;
 }
@@ -172,7 +160,7 @@ function takeTransaction(c: CommandContext): Argv {
   if (transaction.hasFailed) throw ABORTED;
   const list: (string | Argv)[] = [c.argv.str(0) + BODY_MARK, String(watched?.length ?? 0)];
   for (const { db, key, mark } of watched ?? []) list.push(String(db), key, mark);
-  const changesScripts = transaction.hasScriptCommand || transaction.newScripts.size > 0;
+  const changesScripts = transaction.hasScriptCommand || transaction.newScripts !== null;
   const early = changesScripts ? callsBeforeTheirScript(c, transaction) : null;
   for (const { db, argv } of transaction.commands) {
     let part = asAllowed(c, argv, argv === transaction.commands.at(-1)!.argv);
@@ -190,46 +178,23 @@ function takeTransaction(c: CommandContext): Argv {
   return body;
 }
 
-/** Visits the watched keys of a transaction's body, each with its database and its position. */
-function eachWatched(argv: Argv, visit: (db: number, i: number) => void): void {
-  for (let n = argv.int(1), at = 2; n > 0; n--, at += 3) visit(argv.int(at), at + 1);
+function keysOfBody(argv: Argv, table: CommandTable): readonly number[] {
+  return TransactionBody.of(argv, table).positions;
 }
 
-/** Visits the queued commands of a transaction's body, each with its database and the position of its name. */
-function eachPart(argv: Argv, visit: (db: number, part: Argv, from: number) => void): void {
-  for (let at = 2 + 3 * argv.int(1); at < argv.argc; ) {
-    const argc = argv.int(at + 1);
-    visit(argv.int(at), argv.part(at + 2, argc), at + 2);
-    at += 2 + argc;
-  }
-}
-
-function keysOfBody(argv: Argv, table: CommandTable): number[] {
-  const positions: number[] = [];
-  const databases = new Map<number, number>();
-  const add = (db: number, i: number) => {
-    positions.push(i);
-    databases.set(i, db);
-  };
-  eachWatched(argv, add);
-  eachPart(argv, (db, part, from) => {
-    const command = table.resolve(part);
-    for (const i of (command !== null && table.keyPositions(command.spec, part)) || [])
-      add(part.databaseOf(i, db), from + i);
-  });
-  argv.databases = databases;
-  return positions;
-}
+const addsData = ({ command }: Part) => command.addsData;
+const mayWriteMore = ({ command }: Part) => traitsOf(command).mayWriteMore;
+const takesPartialKeys = ({ command }: Part) => traitsOf(command).takesPartialKeys;
 
 function body(c: CommandContext): void {
-  const { argv, out } = c;
-  const parts = partsOf(argv);
-  if (c.refusesNewData && parts.some(([, part]) => c.table.resolve(part)?.addsData)) throw DISK_IS_FULL;
-  const hasPartialKey = needAll(c, parts);
+  const { out } = c;
+  const transaction = TransactionBody.of(c.argv, c.table);
+  const { parts, positions } = transaction;
+  if (c.refusesNewData && parts.some(addsData)) throw DISK_IS_FULL;
+  const hasPartialKey = needAll(c, transaction);
   let isChanged = false;
-  eachWatched(argv, (db, i) => {
-    if (!isUnchanged(c, db, i)) isChanged = true;
-  });
+  for (let k = 0; k < transaction.watchedCount; k++)
+    if (!isUnchanged(c, transaction.databaseAt(positions[k]), positions[k])) isChanged = true;
   if (isChanged) {
     out.nilArray();
     return;
@@ -237,11 +202,6 @@ function body(c: CommandContext): void {
   out.array(parts.length);
   // The queued commands fit into the command limit, so only a command that copies or finds data can write much more.
   // `RunMemory.check` limits the large values that short commands such as SETBIT make.
-  const mayWriteMore = ([, part]: [number, Argv]) => {
-    const spec = c.table.resolve(part)?.spec;
-    const copies = (spec?.keys?.length ?? 0) > 1;
-    return copies || spec?.withKeys !== undefined || spec?.findsKeys === true || spec?.follows === true;
-  };
   const maxBytes = hasPartialKey || parts.some(mayWriteMore) ? c.server.memory.command : Number.POSITIVE_INFINITY;
   c.isRehearsal = transactionNeedsRehearsal(c, parts);
   noted(c, () => c.inOne(parts, maxBytes));
@@ -253,10 +213,8 @@ export function execAsSent(body: Argv): Argv {
 }
 
 /** Returns the commands of a transaction, in the form in which EXEC runs them. */
-export function partsOf(argv: Argv): [db: number, part: Argv][] {
-  const parts: [db: number, part: Argv][] = [];
-  eachPart(argv, (db, part) => parts.push([db, part]));
-  return parts;
+export function partsOf(argv: Argv, table: CommandTable): readonly Part[] {
+  return TransactionBody.of(argv, table).parts;
 }
 
 /** Returns true if a command may write, or may send a message to other clients. */
@@ -265,7 +223,7 @@ export function mayWrite(c: CommandContext, command: Command, argv: Argv): boole
 }
 
 function onlyReads(c: CommandContext, argv: Argv): boolean {
-  return partsOf(argv).every(([, part]) => !mayWrite(c, c.table.resolve(part)!, part));
+  return partsOf(argv, c.table).every((part) => !mayWrite(c, part.command, part.argv));
 }
 
 /**
@@ -314,21 +272,15 @@ export function noted(c: CommandContext, run: (c: CommandContext) => void): void
  * Loads all keys into memory before the transaction runs. Returns true if leaves of a large collection may still be on
  * disk. The transaction is then undone and run again when it needs such a leaf.
  */
-function needAll(c: CommandContext, parts: readonly [db: number, part: Argv][]): boolean {
-  const { argv, keys, table } = c;
-  const mayRunAgain = ([, part]: [number, Argv]) => {
-    const spec = table.resolve(part)?.spec;
-    return spec !== undefined && (usesLeaves(spec) || spec.group === 'string');
-  };
+function needAll({ argv, keys }: CommandContext, transaction: TransactionBody): boolean {
   let hasPartialKey = false;
-  for (const i of keysOfBody(argv, table)) {
-    const place = {
-      db: keys.databasesByNumber[argv.databases!.get(i)!],
-      key: argv.str(i),
-      slot: argv.slot(i, keys.groups),
-    };
+  for (const i of transaction.positions) {
+    const db = keys.databasesByNumber[transaction.databaseAt(i)];
+    if (keys.packed.find(db.index, argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1]) !== NOT_PACKED) continue;
+    const place = { db, key: argv.str(i), slot: argv.slot(i, keys.groups) };
     if (keys.isResident(place.db, place.key, place.slot)) continue;
-    if (!hasPartialKey && (argv.int(1) > 0 || !parts.every(mayRunAgain))) keys.scope.miss(place);
+    if (!hasPartialKey && (transaction.watchedCount > 0 || !transaction.parts.every(takesPartialKeys)))
+      keys.scope.miss(place);
     if (!keys.isKnown(place.db, place.key, place.slot)) keys.scope.miss({ ...place, leaves: NO_LEAVES });
     hasPartialKey = true;
   }

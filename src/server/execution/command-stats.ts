@@ -196,12 +196,11 @@ export class CommandStats {
    */
   onForwarded(placeholder: ReplyPlaceholder, client: Client, command: Command, argv: Argv): void {
     const { server, table } = this.context;
-    const parts = command.name === BODY ? partsOf(argv).map(([, part]) => part) : null;
+    const parts = command.name === BODY ? partsOf(argv, table) : null;
     placeholder.stat = command.stat;
-    if (parts !== null) placeholder.parts = parts.map((part) => table.resolve(part)!.stat);
+    if (parts !== null) placeholder.parts = parts.map((part) => part.command.stat);
     if (server.monitors.size === 0) return;
-    for (const part of parts ?? []) {
-      const one = table.resolve(part)!;
+    for (const { command: one, argv: part } of parts ?? []) {
       this.addScriptLine(client, one, part);
       this.addMonitorLine(client, one, part);
     }

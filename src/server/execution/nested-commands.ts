@@ -7,9 +7,10 @@
  */
 import { besideWrites, isOwnError, isRepeated } from '../../base/error-codes.ts';
 import { ReplyError } from '../../base/errors.ts';
-import { Abort, type CommandContext, RunAgain } from '../../commands/core/command.ts';
+import { Abort, type CommandContext, type Part, RunAgain } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { areAllAtHand } from '../../commands/keys/listed-keys.ts';
+import { traitsOf } from '../../commands/scripting/queued-traits.ts';
 import { isLasting, isRehearsed, WAITS_AFTER_FLUSH } from '../../commands/scripting/rehearsal.ts';
 import { asAllowed, discarded, isTentative, mayWrite } from '../../commands/scripting/transactions.ts';
 import type { Random } from '../../ports/clock.ts';
@@ -38,9 +39,9 @@ export interface OuterCommand extends CommandContext, Runner {
   parent: Argv | null;
 }
 
-type Parts = readonly (readonly [db: number, argv: Argv])[];
+type Parts = readonly Part[];
 
-const changesSubscriptions = ({ name }: Command) => name.endsWith('subscribe');
+const changesSubscriptions = ({ command }: Part) => command.name.endsWith('subscribe');
 
 export class NestedCommands {
   /** See `Runner.partsThatAddData`. */
@@ -114,7 +115,7 @@ export class NestedCommands {
 
   private othersWrite(part: Argv, transaction: Parts): boolean {
     const c = this.whole;
-    return transaction.some(([, other]) => other !== part && mayWrite(c, c.table.resolve(other)!, other));
+    return transaction.some(({ command, argv }) => argv !== part && mayWrite(c, command, argv));
   }
 
   /**
@@ -190,11 +191,9 @@ export class NestedCommands {
    * Makes a trial run of a queued command that lists keys, such as KEYS or SCAN, and discards its reply. If the command
    * must wait for key names, the transaction is thus suspended before it has written anything.
    */
-  private listAhead(db: number, part: Argv): void {
+  private listAhead({ db, command, argv }: Part): void {
     const c = this.whole;
-    const command = c.table.resolve(part)!;
-    if (!command.listsKeys) return;
-    c.argv = part;
+    c.argv = argv;
     c.db = c.keys.databasesByNumber[db];
     if (areAllAtHand(c) && c.server.allKeys.countAtOnce(c.db) !== null) return;
     const before = c.out.pos;
@@ -216,9 +215,20 @@ export class NestedCommands {
     if (known instanceof Promise) c.deferred = known;
     else if (known !== undefined) c.out.rawBytes(known);
     else {
-      this.run(parts[position][0], command, part, parts);
+      this.run(parts[position].db, command, part, parts);
       lastingReplies.set(position, c.deferred ?? Buffer.from(c.out.buf.subarray(before, c.out.pos)));
     }
+  }
+
+  /** Returns the deferred reply of a queued command, in a form that writes its error if it fails. */
+  private lateReplyOf(command: Command, part: Argv, parts: Parts, deferred: Promise<Reply>): Promise<Reply> {
+    const { client, clock } = this.whole;
+    const started = clock.monotonic();
+    const own = part.copy();
+    return deferred
+      .catch((error) => Promise.reject(this.errorOf(part, parts, error)))
+      .catch((error) => (w: ReplyWriter) => w.error(error instanceof ReplyError ? error.message : `ERR ${error}`))
+      .finally(() => this.commandStats.recordDuration(client, command, own, started));
   }
 
   /** Runs the queued commands of a transaction, and writes their replies in order. */
@@ -238,32 +248,24 @@ export class NestedCommands {
     // All rights were checked at EXEC, but the transaction itself may log in or change its user.
     let mayHaveOtherRights = false;
     const maySubscribe = client.routing.concernsConnection && !client.isMuted;
-    if (maySubscribe && parts.some(([, part]) => changesSubscriptions(c.table.resolve(part)!)))
-      c.publisher.ownMessages = [];
+    if (maySubscribe && parts.some(changesSubscriptions)) c.publisher.ownMessages = [];
     try {
-      for (const [number, part] of parts) this.listAhead(number, part);
+      for (const part of parts) if (part.command.listsKeys) this.listAhead(part);
       for (let position = 0; position < parts.length; position++) {
-        const [number, queued] = parts[position];
+        const { db: number, argv: queued } = parts[position];
         const part: Argv = mayHaveOtherRights ? asAllowed(c, queued, position === parts.length - 1) : queued;
-        const command = c.table.resolve(part)!;
+        const command: Command = part === queued ? parts[position].command : c.table.resolve(part)!;
         if (c.lookahead !== null && !command.usesAnyKey) continue;
         if (c.isRehearsal && !isRehearsed(command)) continue;
         if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
         this.queued = queued;
         if (isLasting(command)) this.runOnce(position, command, part, parts);
         else this.run(number, command, part, parts);
-        mayHaveOtherRights ||= command.noAuth || command.fullName.startsWith('acl|');
+        mayHaveOtherRights ||= traitsOf(command).changesRights;
         this.memory.check(maxBytes);
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
-        const started = c.clock.monotonic();
-        const own = part.copy();
-        late.push(
-          c.deferred
-            .catch((error) => Promise.reject(this.errorOf(part, parts, error)))
-            .catch((error) => (w: ReplyWriter) => w.error(error instanceof ReplyError ? error.message : `ERR ${error}`))
-            .finally(() => this.commandStats.recordDuration(client, command, own, started)),
-        );
+        late.push(this.lateReplyOf(command, part, parts, c.deferred));
         c.deferred = null;
         out.pos = replyStart;
       }

@@ -10,7 +10,7 @@ import { assert } from '../../base/assert.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
-import { type Argv, EMPTY } from '../../resp/argv.ts';
+import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
 import { timesWaited, type WaitReason } from '../../session/wait-reasons.ts';
@@ -129,7 +129,9 @@ export class Suspension {
     executor.execute(client, argv);
     this.retried = null;
     // The executor refers to these arguments until its next command, and they may be huge.
-    if (client.suspension.argv !== argv) argv.buf = EMPTY;
+    if (client.suspension.argv !== argv) argv.release();
+    // The memory of a waiting command is counted by its bytes alone.
+    else argv.keyList = null;
     // The command may have been refused, forwarded or suspended before it got to its paused script.
     if (paused !== null && scripts.busy === paused) scripts.abandon(client);
     if (!client.suspension.isWaiting) this.end(client);

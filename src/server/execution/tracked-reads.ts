@@ -47,7 +47,7 @@ export class TrackedReads {
       this.uses(client, command, argv, this.mayWrite(argv));
       return;
     }
-    const parts = partsOf(argv).map(([, part]) => part);
+    const parts = partsOf(argv, this.context.table).map((part) => part.argv);
     // A script may use any key of the transaction, so all of the transaction's keys are tracked once, at the last
     // script.
     const scripts = parts.filter((part) => this.context.table.resolve(part)!.internal);

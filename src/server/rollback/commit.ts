@@ -117,7 +117,7 @@ export class Commit {
         ? this.requestOf(client, command, argv, replyBytes(runner.output.w.buf, start, end))
         : null;
     const keysRead =
-      this.current.conditional && command.onlyKey === 0 ? this.keysOnlyRead(argv, client, changes) : NO_KEYS;
+      this.current.conditional && command.onlyKey === 0 ? this.keysOnlyRead(command, argv, changes) : NO_KEYS;
     const opNumber = cluster.fanOut.replicate(this.current, request, keysRead);
     runner.keys.scope.isConditional = false;
     if (opNumber >= 0) {
@@ -210,12 +210,14 @@ export class Commit {
    * Returns the keys that a write command has read but not written, and that its replicas must check as well. These are
    * the keys that may have uncommitted writes, or all such keys if the write requires a minimum number of copies.
    */
-  private keysOnlyRead(argv: Argv, client: Client, changes: UndoRecord | null): readonly KeyPlace[] {
+  private keysOnlyRead(command: Command, argv: Argv, changes: UndoRecord | null): readonly KeyPlace[] {
     if (changes === null) return NO_KEYS;
     const hasMinimum = this.current.routes.writeMin() > 1;
-    const places = this.operations
-      .placesOf(client, argv)
-      .filter((place) => hasMinimum || this.cluster.uncommitted.isOpen(place.slot));
+    const { runner, cluster } = this;
+    const places: KeyPlace[] = [];
+    for (const i of runner.table.keyPositions(command.spec, argv) ?? [])
+      if (hasMinimum || cluster.uncommitted.isOpen(argv.slot(i, runner.keys.groups)))
+        places.push(runner.store.placeOf(runner.dbOf(argv, i), argv.str(i)));
     if (places.length === 0) return NO_KEYS;
     const written = new Set<string>();
     for (let change: UndoRecord | null = changes; change !== null; change = change.next)

@@ -73,7 +73,12 @@ export class CommandQuorums {
   }
 
   /** Suspends the command, reads its keys from R replicas, and then runs the command again. */
-  quorumReadThenRetry(client: Client, argv: Argv, positions: number[], options = this.usualReadOptions()): void {
+  quorumReadThenRetry(
+    client: Client,
+    argv: Argv,
+    positions: readonly number[],
+    options = this.usualReadOptions(),
+  ): void {
     const { runner } = this;
     const places = new Map<string, KeyPlace>();
     for (const i of positions) {

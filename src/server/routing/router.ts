@@ -178,7 +178,7 @@ export class Router {
    * Splits a command that mixes keys of a key group with other keys, and runs one part for each group. No split is
    * needed if other sites own all of these groups, because their keys are ordinary keys here.
    */
-  private splitAtBorders(client: Client, command: Command, argv: Argv, positions: number[]): Outcome {
+  private splitAtBorders(client: Client, command: Command, argv: Argv, positions: readonly number[]): Outcome {
     const { cluster, runner } = this;
     const slots = positions.map((i) => argv.slot(i, runner.keys.groups));
     const routes = slots.map((slot) => cluster.routeOf(slot));
@@ -416,7 +416,7 @@ export class Router {
     client: Client,
     command: Command,
     argv: Argv,
-    positions: number[],
+    positions: readonly number[],
     hasQuorumRead: boolean,
   ): Outcome {
     const { keys } = this.runner;
@@ -489,7 +489,7 @@ export class Router {
   }
 
   /** Suspends the command and returns true if one of its keys is leased to another command. */
-  private waitIfAnyGranted(client: Client, argv: Argv, positions: number[], slots: number[]): boolean {
+  private waitIfAnyGranted(client: Client, argv: Argv, positions: readonly number[], slots: number[]): boolean {
     const { locks } = this.cluster;
     for (let i = 0; i < positions.length; i++)
       if (!locks.isFree(slots[i]) && this.multiKeyLeases.waitIfGranted(client, argv, positions[i])) return true;
@@ -514,7 +514,7 @@ export class Router {
     client: Client,
     command: Command,
     argv: Argv,
-    positions: number[],
+    positions: readonly number[],
     routes: readonly Route[],
   ): boolean {
     assert(!this.multiKeyLeases.hasKeys(client), 'a command that holds its leases does not acquire them again');

@@ -36,7 +36,7 @@ export function scatter(
   client: Client,
   command: Command,
   argv: Argv,
-  positions: number[],
+  positions: readonly number[],
   routes: Route[],
 ): void {
   const { output } = runner;
