@@ -243,8 +243,18 @@ export class Router {
     );
   }
 
-  private isInSync(partition: number): boolean {
-    return this.cluster.readiness.isInSync(partition) || breaks.assumesInSync;
+  /**
+   * Returns the flags for `placementOf` that depend on one key. A command with several keys has those flags that all of
+   * its keys have.
+   * @param takesReplica True if a replica may answer the command.
+   */
+  private keyFacts(client: Client, slot: number, route: Route, takesReplica: boolean): number {
+    const isInSync = this.cluster.readiness.isInSync(this.runner.keys.partitionOf(slot)) || breaks.assumesInSync;
+    return (
+      (isOwnRoute(route) ? placement.OWN : 0) |
+      (isInSync ? placement.IN_SYNC : 0) |
+      (takesReplica && route.isHome && this.mayReadHere(client, slot) ? placement.REPLICA : 0)
+    );
   }
 
   /** Routes a command whose only key is argument `i`. */
@@ -264,11 +274,8 @@ export class Router {
       if (route.coordinator === null && this.waitForRelease(client, argv, partition)) return 'wait';
     }
     let facts = this.clientFacts(client, hasQuorumRead) | placement.TOGETHER;
-    if (isOwnRoute(route)) facts |= placement.OWN;
-    if (this.isInSync(partition)) facts |= placement.IN_SYNC;
-    if (!route.isHome) {
-      if (command.isTakenAnywhere(argv)) facts |= placement.TAKEN_ANYWHERE;
-    } else if (command.anyReplica && this.mayReadHere(client, slot)) facts |= placement.REPLICA;
+    facts |= this.keyFacts(client, slot, route, command.anyReplica && !isOwnRoute(route));
+    if (!route.isHome && command.isTakenAnywhere(argv)) facts |= placement.TAKEN_ANYWHERE;
     const where = placementOf(facts);
     const mayLackHomes = route.homesIfTooFew !== null && isPlacedHere(where);
     if (mayLackHomes && this.refuseBelowMinimum(client, command, route)) return 'refuse';
@@ -424,31 +431,33 @@ export class Router {
     // Once it is optimized, `map` returns another kind of array, and V8 would compile all users of these lists again.
     const slots: number[] = [];
     const routes: Route[] = [];
+    let ofAllKeys = placement.OWN | placement.IN_SYNC | placement.REPLICA;
+    let hasOneCoordinator = true;
     for (const i of positions) {
       const slot = argv.slot(i, keys.groups);
+      // All of the following facts are the same for the keys of one slot.
+      const isRepeated = slots.length > 0 && slot === slots[slots.length - 1];
+      const route = isRepeated ? routes[routes.length - 1] : this.current.routes.of(keys.partitionOf(slot));
       slots.push(slot);
-      routes.push(this.current.routes.of(keys.partitionOf(slot)));
+      routes.push(route);
+      if (isRepeated) continue;
+      ofAllKeys &= this.keyFacts(client, slot, route, command.anyReplica);
+      hasOneCoordinator &&=
+        route.coordinator === routes[0].coordinator && route.isUnreachable === routes[0].isUnreachable;
+      if (command.write) this.noteWrite(client, command, keys.partitionOf(slot));
     }
-    const [first] = routes;
-    const isOwn = routes.every(isOwnRoute);
-    const hasOneCoordinator = routes.every(
-      (route) => route.coordinator === first.coordinator && route.isUnreachable === first.isUnreachable,
-    );
+    const first = routes[0];
+    const isOwn = (ofAllKeys & placement.OWN) !== 0;
     const isSplittable = command.isKeyByKey && positions.length > 1;
     const hasKeys = this.multiKeyLeases.hasKeys(client);
     client.underWay.noteLane(hasOneCoordinator ? first.coordinator : SEVERAL, command.write);
-    if (command.write) for (const slot of slots) this.noteWrite(client, command, keys.partitionOf(slot));
-    let facts = this.clientFacts(client, hasQuorumRead);
-    if (isOwn) facts |= placement.OWN;
+    let facts = this.clientFacts(client, hasQuorumRead) | ofAllKeys;
     if (hasOneCoordinator) facts |= placement.TOGETHER;
     if (isSplittable) facts |= placement.PARTS;
     // A command that keeps its keys between runs needs a lease even if this node coordinates them all.
     if ((!isOwn || client.progress?.keepsKeys) && !isSplittable && !hasKeys) facts |= placement.LACKS_KEYS;
-    if (slots.every((slot) => this.isInSync(keys.partitionOf(slot)))) facts |= placement.IN_SYNC;
     // A replica can't serve a read that needs an atomic view of keys with different coordinators.
-    const suitsReplica =
-      command.anyReplica && (hasOneCoordinator || isSplittable) && routes.every((route) => route.isHome);
-    if (suitsReplica && slots.every((slot) => this.mayReadHere(client, slot))) facts |= placement.REPLICA;
+    if (!hasOneCoordinator && !isSplittable) facts &= ~placement.REPLICA;
     let where = placementOf(facts);
     if (isPlacedHere(where) && routes.some((route) => this.refuseBelowMinimum(client, command, route))) return 'refuse';
     const writesHere = command.write && (runsAsCoordinator(where) || where === placement.ACQUIRE);
@@ -539,16 +548,16 @@ export class Router {
     if (cluster.status.isAlone) return true;
     if (this.current.logged !== null) return this.groupCommands.mayAlsoUse(place);
     const partition = this.runner.keys.partitionOf(slot);
-    const { coordinator, isUnreachable } = cluster.routes.of(partition);
     // A key with a minimum of copies must be declared, because replicas check only the keys that a command names.
     if (cluster.majorityKeys.routesOf(key).writeMin() > 1) return false;
     if (isFlushed) {
       this.current.partition = SEVERAL_PARTITIONS;
       return true;
     }
-    if (coordinator !== null || isUnreachable || client.routing.needsQuorumRead) return false;
-    if (!cluster.readiness.isInSync(partition) || !cluster.locks.isFree(slot)) return false;
-    if (cluster.readiness.awaitsHandover(partition)) return false;
+    // A quorum read of the named keys does not cover this key.
+    const facts = this.clientFacts(client, false) | this.keyFacts(client, slot, cluster.routes.of(partition), false);
+    if (placementOf(facts) !== placement.RUN) return false;
+    if (!cluster.locks.isFree(slot) || cluster.readiness.awaitsHandover(partition)) return false;
     if (cluster.uncommitted.isDoubtful(slot) || reruns.isBusy(slot)) return false;
     if (this.laterCommands.hasOvertaken(client, place, partition)) return false;
     this.current.partition = SEVERAL_PARTITIONS;
