@@ -29,6 +29,7 @@
  * command: each message is sent when the replies before it are final (`Output.runInTurn`).
  */
 
+import { hash32OfBytes } from '../../base/hash.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -107,11 +108,11 @@ export class ConnectionOrder {
       return true;
     }
     const runsBeside = lane === SEVERAL && mayRunBeside(client, command) && !underWay.hasUnlisted;
-    if (underWay.keys !== null) {
-      const { keys } = underWay;
-      const listed = this.runner.table.keysOf(command, argv).map((key) => keys.get(key));
-      if (listed.includes(true) || (runsBeside && listed.includes(false))) return true;
-    }
+    if (underWay.hasBeside || runsBeside)
+      for (const i of this.runner.table.keyPositions(command.spec, argv) ?? []) {
+        const isBeside = underWay.keys?.get(hashOfKey(argv, i));
+        if (isBeside === true || (runsBeside && isBeside === false)) return true;
+      }
     return lane === SEVERAL ? compares || !(command.isKeyByKey || runsBeside) : compares && lane !== null;
   }
 
@@ -120,7 +121,11 @@ export class ConnectionOrder {
     if (!command.keyed || command.local) return;
     routing.runsBeside = mayRunBeside(client, command) && this.laneOf(command, argv) === SEVERAL;
     underWay.keys ??= new Map();
-    for (const key of this.runner.table.keysOf(command, argv)) underWay.keys.set(key, routing.runsBeside);
+    underWay.hasBeside ||= routing.runsBeside;
+    if (command.onlyKey > 0) underWay.keys.set(hashOfKey(argv, command.onlyKey), routing.runsBeside);
+    else
+      for (const i of this.runner.table.keyPositions(command.spec, argv) ?? [])
+        underWay.keys.set(hashOfKey(argv, i), routing.runsBeside);
     if (MAX_LISTED_KEYS.isExceededBy(underWay.keys.size)) underWay.hasBarrier = true;
   }
 
@@ -182,6 +187,11 @@ export class ConnectionOrder {
       this.runner.retry(ticket);
     }
   }
+}
+
+/** Returns a small integer that stands for a key. If two keys share it, a command only waits without need. */
+function hashOfKey({ buf, offsets }: Argv, i: number): number {
+  return hash32OfBytes(buf, offsets[2 * i], offsets[2 * i + 1]) >>> 2;
 }
 
 function concernsSubscriptions({ subscriptions }: Client, { group, name }: Command): boolean {
