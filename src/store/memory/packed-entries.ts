@@ -322,10 +322,21 @@ export class PackedEntries {
     return timestamp;
   }
 
-  /** Returns the sum of the entries' hashes, like `KeyState.checksum`. `omitsValue` must be false. */
-  checksum(): number {
+  /** Returns the sum of the entries' hashes, like `KeyState.checksum`. The key's value is value[start, end). */
+  checksum(value: Buffer, start: number, end: number): number {
+    const { buf, starts } = this;
+    const withoutData = omitsValue(buf, starts[0] - FIRST_ENTRY_AT) ? this.latest(REGISTER_CODE) : -1;
     let sum = 0;
-    for (let i = 0; i < this.count; i++) sum = addHash(sum, hashEncoded(this.buf, this.starts[i], this.starts[i + 1]));
+    for (let i = 0; i < this.count; i++)
+      if (i !== withoutData) sum = addHash(sum, hashEncoded(buf, starts[i], starts[i + 1]));
+    if (withoutData >= 0) {
+      // The register's encoding ends with the length of its empty data, which the value replaces.
+      joined.reset();
+      joined.copy(buf, starts[withoutData], starts[withoutData + 1] - 1);
+      joined.varint(end - start);
+      joined.copy(value, start, end);
+      sum = addHash(sum, hashEncoded(joined.buf, 0, joined.pos));
+    }
     return sum;
   }
 
@@ -465,7 +476,6 @@ export class PackedEntries {
    * visible value, and none had passed at the latest increment.
    */
   plainDeadline(): number {
-    const { buf } = this;
     const step = this.latest(INCREMENT_CODE);
     if (step >= 0 && this.hasDeadlineUpTo(msOfHlc(this.hlc(step)))) return -1;
     expected.reset();
@@ -473,9 +483,7 @@ export class PackedEntries {
     let deadline = -1;
     for (let i = 0; i < this.count; i++) {
       if (this.kind(i) !== DEADLINE_CODE) continue;
-      const note = this.noteAt(i);
-      const isNamed =
-        note >= 0 && compareBytes(buf, note + 1, note + 1 + buf[note], expected.buf, 0, expected.pos) === 0;
+      const isNamed = this.hasNote(i, expected);
       if (this.dataStarts[i] !== this.starts[i + 1] || (expected.pos > 0 && !isNamed)) return -1;
       deadline = deadline < 0 ? this.num(i) : laterDeadline(deadline, this.num(i));
     }
@@ -515,6 +523,12 @@ export class PackedEntries {
     w.copy(buf, starts[0], starts[this.count]);
     w.copy(added.buf, 0, added.pos);
     finishEntries(w, at, buf[starts[0] - FIRST_ENTRY_AT + REGISTERS_AT]);
+  }
+
+  /** Returns true if the note (`aux`) of entry `i` has exactly these bytes. */
+  hasNote(i: number, text: ByteWriter): boolean {
+    const note = this.noteAt(i);
+    return note >= 0 && compareBytes(this.buf, note + 1, note + 1 + this.buf[note], text.buf, 0, text.pos) === 0;
   }
 
   private integerData(i: number): number {

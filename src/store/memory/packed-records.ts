@@ -282,7 +282,7 @@ export class PackedRecords {
     this.setNumber(address, TERM, term);
   }
 
-  private isAbridged(address: RecordAddress): boolean {
+  isAbridged(address: RecordAddress): boolean {
     return (this.flags(address) & HAS_ENTRIES) !== 0 && this.to(address) !== 0;
   }
 
@@ -614,9 +614,8 @@ export class PackedRecords {
     if (flags & COLLECTION) return u53At(bytes, this.valueStart(address) + SUM_AT);
     if ((flags & HAS_ENTRIES) === 0) return hashEntry(plainEntryAt(this, address));
     const tail = this.tail(address);
-    if (omitsValue(tail.buf, entriesAt(tail))) return this.toObject(address).toState().checksum();
     this.entriesView.read(tail.buf, entriesAt(tail));
-    return this.entriesView.checksum();
+    return this.entriesView.checksum(bytes, this.valueStart(address), this.valueEnd(address));
   }
 
   /**

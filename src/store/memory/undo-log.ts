@@ -87,6 +87,24 @@ export class EditedBytes implements LazyEntries {
   }
 }
 
+/** An entry that a write to a packed string has removed. It is kept as bytes, and decoded only when needed. */
+export class EncodedEntry implements LazyEntries {
+  readonly isEmpty = false;
+  private readonly buf: Buffer;
+  private readonly start: number;
+
+  constructor(buf: Buffer, start: number, end: number) {
+    const w = arenaFor(end - start);
+    this.buf = w.buf;
+    this.start = w.pos;
+    w.copy(buf, start, end);
+  }
+
+  entries(): [Entry] {
+    return [decodeEntry(new ByteReader(this.buf, this.start))];
+  }
+}
+
 /** Records what one write event of a command did to one key, so that the change can be undone. */
 export class UndoRecord {
   o: ChangedKey;
@@ -118,11 +136,7 @@ export class UndoRecord {
   incrementBy: number | string = 0;
   /** For an increment, the first timestamp of its run (a series of increments by one actor). Otherwise 0. */
   run = 0;
-  /**
-   * For an increment, the step that it replaced. A step is the entry that holds the sum of an actor's run of
-   * increments. This is the entry itself, only its timestamp if the key has no other entries, or 0 for a new run.
-   */
-  previousStep: Entry | number = 0;
+  private replacedStep: Entry | EncodedEntry | number = 0;
   /** The increments that the write applied to items of a collection. */
   increments: readonly ItemIncrement[] = NOTHING;
   /** True if this increment's run contains other increments that are final and no longer have undo records. */
@@ -182,6 +196,19 @@ export class UndoRecord {
     this.displacedEntries = taken;
   }
 
+  /**
+   * For an increment, the step that it replaced. A step is the entry that holds the sum of an actor's run of
+   * increments. This is the entry itself, only its timestamp if the key has no other entries, or 0 for a new run.
+   */
+  get previousStep(): Entry | number {
+    if (this.replacedStep instanceof EncodedEntry) [this.replacedStep] = this.replacedStep.entries();
+    return this.replacedStep;
+  }
+
+  set previousStep(step: Entry | EncodedEntry | number) {
+    this.replacedStep = step;
+  }
+
   /** True if the write removed at least one entry. */
   get hasDisplaced(): boolean {
     return 'isEmpty' in this.displacedEntries ? !this.displacedEntries.isEmpty : this.displacedEntries.length > 0;
@@ -196,7 +223,7 @@ export class UndoRecord {
   }
 
   /** Records that the write is an increment of a string counter. */
-  noteIncrement(incrementBy: number | string, run: number, previousStep: Entry | number): void {
+  noteIncrement(incrementBy: number | string, run: number, previousStep: Entry | EncodedEntry | number): void {
     this.incrementBy = incrementBy;
     this.run = run;
     this.previousStep = previousStep;

@@ -18,7 +18,7 @@ import { beginAdditions, beginEvent, beginRemovals, EventCursor } from '../../cr
 import { DEADLINE } from '../../crdt/core/kinds.ts';
 import { beginKeyRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { abridgeTail } from '../memory/abridged-tail.ts';
+import { ABRIDGED_TAIL_BYTES, abridgeTail, type Interval } from '../memory/abridged-tail.ts';
 import {
   ENCODING_AT,
   isActorAt,
@@ -47,12 +47,15 @@ import { COLLECTION, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts
 import { plainEntryAt } from '../memory/plain-entry.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, TEXT } from '../memory/stored-key.ts';
+import { EncodedEntry, type LazyEntries } from '../memory/undo-log.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /**
  * The most bytes that an added entry can take: its field, dot, flags, number, `aux` and the length of its empty data.
  */
 const MAX_ADDED_BYTES = 2 * (1 + MAX_SHORT_BYTES) + DOT_BYTES + 10;
+/** The index of the expiry time among the two entries of an abridged tail. */
+const ABRIDGED_DEADLINE = 1;
 const DEADLINE_ONLY: readonly string[] = [DEADLINE];
 
 export class PackedCounters {
@@ -67,16 +70,18 @@ export class PackedCounters {
   /** The latest context interval of the actor that wrote an entry which the event removes or names. */
   private readonly otherInterval = new LatestInterval();
   /**
-   * The encoded entry that the event adds. `note` holds that entry's `aux` text, and `isRemoved` flags, by index, the
-   * existing entries that the event removes.
+   * The encoded entry that the event adds, and its number. `note` holds that entry's `aux` text, and `isRemoved` flags,
+   * by index, the existing entries that the event removes.
    */
   private readonly added = new ByteWriter();
+  private addedNumber = 0;
   private readonly note = new ByteWriter();
   private readonly isRemoved = new Uint8Array(MAX_ENTRIES.usual);
   /** The key's encoded context and entries after the event. `value` holds the key's new visible value. */
   private readonly next = new ByteWriter();
   private readonly nextEntries = new PackedEntries();
   private readonly value = new ByteWriter();
+  private readonly renewed: Interval = { actor: 0, from: 0, to: 0 };
   /** The parser for the event that `apply` is given. `removalStarts` holds the offset of each of its removals. */
   private readonly event = new EventCursor();
   private readonly removalStarts = new Int32Array(MAX_ENTRIES.usual);
@@ -133,10 +138,11 @@ export class PackedCounters {
       note.copy(value.buf, 0, value.pos);
     }
     this.finishAdded(keys.actor, to, sum);
-    const before = undoLog.isRecording && run >= 0 ? entries.entry(run) : 0;
+    const before = undoLog.isRecording && run >= 0 ? this.copyOf(run) : 0;
     const changes = keys.packedUndo.proxyOf(address)?.changes ?? null;
     if (changes !== null) keys.writer.lastUnrecordedTimestamp = to;
     const from = this.record(db, address, to);
+    this.writeNext(from, to);
     const written = this.store(db, address, packed.deadline(address), RAW | TEXT);
     keys.scope.lastRecord = written;
     if (undoLog.isRecording)
@@ -153,19 +159,20 @@ export class PackedCounters {
     const { undoLog } = keys;
     if (!this.open(address, keys.actor)) return false;
     const to = keys.clock.next();
-    const displaced: Entry[] | null = undoLog.isRecording ? [] : null;
-    for (let i = 0; i < entries.count; i++) {
-      if (entries.kind(i) !== DEADLINE_CODE) continue;
-      this.isRemoved[i] = 1;
-      displaced?.push(entries.entry(i));
-    }
+    for (let i = 0; i < entries.count; i++) if (entries.kind(i) === DEADLINE_CODE) this.isRemoved[i] = 1;
+    const displaced = undoLog.isRecording ? this.copyOfRemoved() : null;
     added.str(DEADLINE);
     entries.writeValueName(this.note);
     this.finishAdded(keys.actor, to, deadline);
     if (displaced === null && keys.packedUndo.proxyOf(address)?.changes) keys.writer.lastUnrecordedTimestamp = to;
     const from = this.record(db, address, to);
-    this.keepValue(address);
-    const written = this.store(db, address, deadline, 0);
+    let written: RecordAddress;
+    if (this.onlyRenews(address, from)) written = this.storeRenewal(db, address, to, deadline);
+    else {
+      this.writeNext(from, to);
+      this.keepValue(address);
+      written = this.store(db, address, deadline, 0);
+    }
     keys.scope.lastRecord = written;
     if (displaced !== null) {
       const change = keys.packedUndo.noteEvent(written, from, to);
@@ -175,10 +182,24 @@ export class PackedCounters {
     return true;
   }
 
-  /**
-   * Journals this node's event and queues it for replication. Then encodes the key's new state into `next`. Returns the
-   * event's `from`.
-   */
+  private copyOf(i: number): EncodedEntry {
+    const { buf, starts } = this.entries;
+    return new EncodedEntry(buf, starts[i], starts[i + 1]);
+  }
+
+  /** Returns the entries that the event removes, for the undo log. There is more than one only after a conflict. */
+  private copyOfRemoved(): Entry[] | LazyEntries {
+    let removed: EncodedEntry | Entry[] | null = null;
+    for (let i = 0; i < this.entries.count; i++) {
+      if (this.isRemoved[i] === 0) continue;
+      if (removed instanceof EncodedEntry) removed = removed.entries();
+      if (removed === null) removed = this.copyOf(i);
+      else removed.push(this.entries.entry(i));
+    }
+    return removed ?? [];
+  }
+
+  /** Journals this node's event and queues it for replication. Returns the event's `from`. */
   private record(db: Database, address: RecordAddress, to: number): number {
     const { keys, entries, added, isRemoved } = this;
     const { packed, journal } = keys;
@@ -198,7 +219,6 @@ export class PackedCounters {
     w.copy(added.buf, 0, dot);
     w.copy(added.buf, dot + DOT_BYTES, added.pos);
     finishRecord(w, at);
-    this.writeNext(from, to);
     return from;
   }
 
@@ -305,6 +325,11 @@ export class PackedCounters {
     // An increment after the key's expiry time may mean that the key was created anew. The general path decides that.
     if (isStep && (this.entries.hasDeadlineUpTo(msOfHlc(to)) || packed.valueBytes(address) > MAX_VALUE_BYTES))
       return false;
+    if (!isStep && this.addedNumber >= 0 && this.onlyRenews(address, from)) {
+      this.noteRemote(address, to);
+      this.storeRenewal(db, address, to, this.addedNumber);
+      return true;
+    }
     this.writeNext(from, to);
     nextEntries.read(next.buf, packedContextBytes(next.buf, 0));
     const deadline = isStep ? packed.deadline(address) : nextEntries.plainDeadline();
@@ -315,10 +340,15 @@ export class PackedCounters {
       value.reset();
       writeDigits(value, shown, 10);
     } else this.keepValue(address);
-    keys.clock.observe(to);
-    keys.remoteEvents.noteRemoteChange(packed.slot(address));
+    this.noteRemote(address, to);
     this.store(db, address, deadline, 0);
     return true;
+  }
+
+  private noteRemote(address: RecordAddress, to: number): void {
+    const { clock, remoteEvents, packed } = this.keys;
+    clock.observe(to);
+    remoteEvents.noteRemoteChange(packed.slot(address));
   }
 
   // ------------------------------------------------------------------ the change
@@ -381,6 +411,7 @@ export class PackedCounters {
     const { added, note } = this;
     added.rawStr(actorName(actor));
     added.u53(to);
+    this.addedNumber = num;
     beginPayload(added, num, note.pos > 0);
     if (note.pos > 0) added.u8(note.pos);
     added.copy(note.buf, 0, note.pos);
@@ -398,6 +429,34 @@ export class PackedCounters {
     next.reset();
     interval.writeWith(next, entries.buf, contextAt, from, to);
     entries.writeChanged(next, this.added, this.isRemoved);
+  }
+
+  /**
+   * Returns true if the event replaces the expiry time of a string with an abridged tail by one of the same actor for
+   * the same value. The tail then stays as it is, because the record's header has all that changes.
+   */
+  private onlyRenews(address: RecordAddress, from: number): boolean {
+    const { entries, interval, note } = this;
+    if (!this.keys.packed.isAbridged(address) || interval.to === 0 || from !== interval.to) return false;
+    return this.isRemoved[ABRIDGED_DEADLINE] === 1 && entries.hasNote(ABRIDGED_DEADLINE, note);
+  }
+
+  /** Like `store`, for an event that `onlyRenews`. */
+  private storeRenewal(db: Database, address: RecordAddress, to: number, deadline: number): RecordAddress {
+    const { keys, value, renewed } = this;
+    const { packed } = keys;
+    const start = packed.valueStart(address);
+    const valueBytes = packed.valueBytes(address);
+    renewed.actor = packed.actor(address);
+    renewed.from = this.interval.from;
+    renewed.to = to;
+    value.clear();
+    value.copy(packed.bytes(address), start, start + valueBytes + ABRIDGED_TAIL_BYTES);
+    const written = keys.residents.setRecordValue(db, address, deadline, value.buf, 0, value.pos);
+    packed.splitOffEntries(written, valueBytes, renewed);
+    keys.stats.countIntervals(1);
+    keys.afterRecordChange(written, packed.flags(written));
+    return written;
   }
 
   /**
