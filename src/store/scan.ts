@@ -16,9 +16,10 @@ import { liveSiblings } from '../crdt/strings/register.ts';
 import type { Engine, KeyRow } from '../ports/engine.ts';
 import { firstPositionOfSlot, POSITIONS, slotOfPosition } from '../ring/position.ts';
 import { SLOTS } from '../ring/slots.ts';
-import type { KeyCache } from './disk/key-cache.ts';
+import type { Damage } from './disk/damage.ts';
 import { rowBefore } from './disk/leaf-rows.ts';
 import { readRange } from './disk/pages.ts';
+import type { PartitionLoader } from './disk/partition-loader.ts';
 import { decodeRow, readEntries, readOutline } from './disk/rows.ts';
 import type { Database } from './keyspace/database.ts';
 import type { Keyspace } from './keyspace/keyspace.ts';
@@ -47,12 +48,14 @@ interface Progress {
 export class Scanner {
   private readonly keys: Keyspace;
   private readonly engine: Engine;
-  private readonly keyCache: KeyCache;
+  private readonly partitions: PartitionLoader;
+  private readonly damage: Damage;
 
-  constructor(keys: Keyspace, engine: Engine, keyCache: KeyCache) {
+  constructor(keys: Keyspace, engine: Engine, partitions: PartitionLoader, damage: Damage) {
     this.keys = keys;
     this.engine = engine;
-    this.keyCache = keyCache;
+    this.partitions = partitions;
+    this.damage = damage;
   }
 
   private partitionEnd(partition: number): number {
@@ -84,14 +87,14 @@ export class Scanner {
         continue;
       }
       if (!shard.complete) {
-        if (this.keyCache.damage.fileError !== null) return Promise.reject(this.keyCache.damage.fileError);
+        if (this.damage.fileError !== null) return Promise.reject(this.damage.fileError);
         // The keys found in memory so far make a reply, so this step does not wait for the disk.
         if (progress.looked > 0) return { keys: found, cursor: at };
         if (shard.pendingReplay !== null)
           return this.keys.catchUp(db, partition).then(() => this.step(db, at, count, wanted, sought));
         // A scan that enters a partition at its start will read all of it, so the partition is loaded if there is room.
-        if (this.keyCache.partitions.hasRoom && at === this.partitionEnd(partition - 1))
-          return this.keyCache.partitions
+        if (this.partitions.hasRoom && at === this.partitionEnd(partition - 1))
+          return this.partitions
             .loadPartition(db, partition)
             .then((isHere) =>
               isHere
@@ -149,13 +152,13 @@ export class Scanner {
     // A disk read costs more than a few extra keys, so a small `count` is raised.
     const most = Math.max(count, SCAN_DISK_ROWS.value);
     const { rows, next: upTo } = await readRange(this.engine, db.index, at, end, most);
-    if (db.shards[partition] !== shard || this.keyCache.damage.fileDamage !== null)
+    if (db.shards[partition] !== shard || this.damage.fileDamage !== null)
       return this.step(db, at, count, wanted, sought);
     SCAN_DISK_ROWS.countIf(upTo < end);
     const found = new Set<string>();
     const inMemory = (name: string) => keys.isLiveIn(shard, name) && this.isSought(shard, name, sought);
     const onDisk = (row: KeyRow) => (sought === 'live' ? this.rowLives(row) : this.rowHasSiblings(row));
-    for (const row of this.keyCache.damage.withoutDeletedRows(rows)) {
+    for (const row of this.damage.withoutDeletedRows(rows)) {
       const counts = shard.has(row.key) ? inMemory(row.key) : onDisk(row);
       if (typeof counts === 'boolean' ? counts : await counts) found.add(row.key);
     }

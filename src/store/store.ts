@@ -187,7 +187,7 @@ export class Store {
     this.replay = new Replay(this, timers, log);
     this.scrub = new Scrub(this, options);
     this.expiry = new Expiry(this, log);
-    this.scanner = new Scanner(keys, engine, this.keyCache);
+    this.scanner = new Scanner(keys, engine, this.keyCache.partitions, damage);
     this.regrouper = new Regrouper(this, timers);
     this.groupListAtStart = options.groupList;
   }

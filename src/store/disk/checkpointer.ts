@@ -149,7 +149,7 @@ export class Checkpointer {
     this.task.backlog = () => this.backlog;
     this.log = log;
     this.meta = meta;
-    this.encoder = new RowEncoder(store.keys, store.damage);
+    this.encoder = new RowEncoder(store.keys, store.journal, store.damage);
     this.listedKeys = new ListedKeys(store.keys, this.encoder, this.task, this.flushedDatabases);
     this.pruner = new Pruner(
       store.engine,
@@ -157,7 +157,7 @@ export class Checkpointer {
       this.task,
       async () => (await this.measureRoom()) * FREE_SPACE_SHARE,
     );
-    this.large = new LargeCheckpoints(store.keys, store.keyCache);
+    this.large = new LargeCheckpoints(store.keys, store.journal, () => store.keyCache.isShort);
     this.keyCache = store.keyCache;
     this.keys.wholeDatabases.onFlushed.push((db) => this.flushedDatabases.add(db));
   }

@@ -89,7 +89,7 @@ export class KeyCache {
     this.eviction = new Eviction(keys);
     this.leafCache = new LeafCache(engine, keys, this.pinned);
     this.rows = new RowReads(engine, keys, damage, this.eviction, this.leafCache);
-    this.partitions = new PartitionLoader(this, engine, keys, log);
+    this.partitions = new PartitionLoader(this, this.rows, engine, keys, damage, log);
     this.unloader = new Unloader(this, keys, timers);
     this.packer = new Packer(keys, this.unloader);
     keys.residents.beforeUnload = (o) => this.rows.onUnloadObject(o);

@@ -5,10 +5,10 @@
  */
 
 import { tunable } from '../../base/tunable.ts';
+import type { Journal } from '../journal/journal.ts';
 import { LARGE_KEY_BYTES } from '../keyspace/key-accounts.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { CHECKPOINTING, contentBytes, DIRTY, type StoredKey } from '../memory/stored-key.ts';
-import type { KeyCache } from './key-cache.ts';
 
 /** The journal must have grown by at least this many bytes since large collections were last checkpointed. */
 const DUE_BYTES = tunable('large-checkpoint-bytes', 8 * 1024 * 1024, 256);
@@ -21,12 +21,14 @@ export class LargeCheckpoints {
   /** The journal's backlog in bytes after the last checkpoint of large collections. */
   private backlogBytes = 0;
   private readonly keys: Keyspace;
-  /** When its memory is short, a checkpoint must make room. */
-  private readonly keyCache: KeyCache;
+  private readonly journal: Pick<Journal, 'backlogBytes'>;
+  /** Returns true if memory is so short that a checkpoint must make room. */
+  private readonly isMemoryShort: () => boolean;
 
-  constructor(keys: Keyspace, keyCache: KeyCache) {
+  constructor(keys: Keyspace, journal: Pick<Journal, 'backlogBytes'>, isMemoryShort: () => boolean) {
     this.keys = keys;
-    this.keyCache = keyCache;
+    this.journal = journal;
+    this.isMemoryShort = isMemoryShort;
   }
 
   /**
@@ -43,9 +45,9 @@ export class LargeCheckpoints {
     const states = this.unwritten().map((o) => o.state!);
     if (states.length === 0) return false;
     // A key with a damaged leaf can't be healed until it has been checkpointed (`KeyCache.giveUp`).
-    if (this.keyCache.isShort || states.some((s) => s.absent?.isDamaged)) return true;
+    if (this.isMemoryShort() || states.some((s) => s.absent?.isDamaged)) return true;
     const bytes = states.reduce((sum, s) => sum + contentBytes(s), 0);
-    const grown = this.keys.journal.backlogBytes - this.backlogBytes;
+    const grown = this.journal.backlogBytes - this.backlogBytes;
     return LARGE_KEY_BYTES.isReachedBy(bytes) && grown >= bytes * DUE_SHARE && DUE_BYTES.isReachedBy(grown);
   }
 
@@ -60,6 +62,6 @@ export class LargeCheckpoints {
    * @param droppedJournal true after a full checkpoint, when all of the remaining backlog counts as new growth
    */
   noteCheckpointed(droppedJournal: boolean): void {
-    this.backlogBytes = droppedJournal ? 0 : this.keys.journal.backlogBytes;
+    this.backlogBytes = droppedJournal ? 0 : this.journal.backlogBytes;
   }
 }

@@ -16,8 +16,7 @@ import type { Database, KeyPlace } from '../keyspace/database.ts';
 import { BloomFilter } from '../memory/bloom-filter.ts';
 import { ITEM_BYTES } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
-import type { Damage } from './damage.ts';
-import { DamagedKeyError, isMisplaced } from './damage.ts';
+import { type Damage, DamagedKeyError, isMisplaced } from './damage.ts';
 import type { Eviction } from './eviction.ts';
 import { readRange } from './pages.ts';
 import type { RowReads } from './row-reads.ts';
@@ -26,9 +25,7 @@ import { highestTimestampOfRow, leafSummaryOfRow } from './rows.ts';
 /** The part of `KeyCache` that the loader uses. */
 interface Cache {
   readonly limit: number;
-  readonly damage: Damage;
   readonly evictions: number;
-  readonly rows: RowReads;
   readonly eviction: Eviction;
   readonly objectLimit: number;
   readonly isStopped: boolean;
@@ -42,14 +39,18 @@ export class PartitionLoader {
   /** True while `warmUp` runs. */
   warming = false;
   private readonly cache: Cache;
+  private readonly rows: RowReads;
   private readonly engine: Engine;
   private readonly keys: WritableKeyspace;
+  private readonly damage: Damage;
   private readonly log: Log;
 
-  constructor(cache: Cache, engine: Engine, keys: WritableKeyspace, log: Log) {
+  constructor(cache: Cache, rows: RowReads, engine: Engine, keys: WritableKeyspace, damage: Damage, log: Log) {
     this.cache = cache;
+    this.rows = rows;
     this.engine = engine;
     this.keys = keys;
+    this.damage = damage;
     this.log = log;
   }
 
@@ -60,7 +61,7 @@ export class PartitionLoader {
 
   /** Resolves to true if the partition certainly has no rows on disk. */
   async hasNoRows(db: Database, partition: number): Promise<boolean> {
-    if (this.cache.damage.fileDamage !== null) return false;
+    if (this.damage.fileDamage !== null) return false;
     const { first, span } = partitionRange(partition, this.keys.partitions);
     return (await this.engine.range(db.index, first, first + span, 1)).length === 0;
   }
@@ -75,7 +76,7 @@ export class PartitionLoader {
     await this.loadSlots(db, p * slots, (p + 1) * slots, task);
     const isSteady = evictions === this.cache.evictions && this.keys.lock.move === null && db.shards[p] === shard;
     // A partition with damaged keys is never marked complete, or those keys would look missing.
-    if (isSteady && !this.cache.damage.mayHideKeysOf(db, p)) {
+    if (isSteady && !this.damage.mayHideKeysOf(db, p)) {
       shard.complete = true;
       shard.filter = null;
     }
@@ -98,7 +99,7 @@ export class PartitionLoader {
     }
     // A key whose row is damaged can't survive here, and must not hold up the flush.
     const all = () => [
-      ...above.filter((place) => !this.cache.damage.mayHideKey(place)),
+      ...above.filter((place) => !this.damage.mayHideKey(place)),
       ...keys.wholeDatabases.partialAbove(db, floor).map((o) => keys.partialKeys.placeOf(o)),
     ];
     while (!all().every((place) => keys.isAtHand(place)))
@@ -110,7 +111,7 @@ export class PartitionLoader {
   /** Loads the keys of the slots [first, last), page by page. Their partitions must have been replayed. */
   loadSlots(db: Database, first: number, last: number, task?: Task): Promise<void> {
     const end = firstPositionOfSlot(last);
-    return this.cache.rows.trackRead(async (read) => {
+    return this.rows.trackRead(async (read) => {
       for (let from = firstPositionOfSlot(first); from < end; ) {
         const most = task?.pieceOf(RANGE_PAGE_ROWS.value) ?? RANGE_PAGE_ROWS.value;
         const { rows, next } = await readRange(this.engine, db.index, from, end, most);
@@ -120,7 +121,7 @@ export class PartitionLoader {
           // A large key takes long to read, so `install` is not called for one that is in memory already.
           if (row.spread && !isMisplaced(row, this.keys.groups) && shard.has(row.key)) await this.completeIfRoom(row);
           else if (!shard.complete)
-            await this.cache.rows.install(row, read, this.hasRoomFor(row), this.cache.eviction.appliesToAllKeys);
+            await this.rows.install(row, read, this.hasRoomFor(row), this.cache.eviction.appliesToAllKeys);
         }
         RANGE_PAGE_ROWS.countIf(next < end);
         from = next;
@@ -156,13 +157,13 @@ export class PartitionLoader {
     const filter = new BloomFilter();
     const { groups } = this.keys;
     // A key that is checkpointed and unloaded during this read may be missing from the result, so it is added too.
-    await this.cache.rows.trackRead(async (read) => {
+    await this.rows.trackRead(async (read) => {
       const names = await this.engine.keyNames(db.index, first, first + span);
       for (const name of names) filter.add(name);
-      for (const name of this.cache.rows.unloadedSince(db, read)) filter.add(name);
+      for (const name of this.rows.unloadedSince(db, read)) filter.add(name);
     });
     if (this.keys.lock.move !== null || this.keys.groups !== groups) return;
-    if (db.shards[partition] === shard && !shard.complete && !this.cache.damage.mayHideKeysOf(db, partition))
+    if (db.shards[partition] === shard && !shard.complete && !this.damage.mayHideKeysOf(db, partition))
       shard.filter = filter;
   }
 
@@ -174,7 +175,7 @@ export class PartitionLoader {
     let partly = false;
     try {
       for (const db of this.keys.databases) {
-        if (db.keys === 0 && this.cache.damage.isEmpty) {
+        if (db.keys === 0 && this.damage.isEmpty) {
           // The key counts are exact, so an empty database needs no loading, unless it has tombstones on disk.
           const bare = this.keys.isSoleMember || (await this.engine.range(db.index, 0, POSITIONS, 1)).length === 0;
           if (bare) for (const shard of db.shards) if (shard.size === 0) shard.complete = true;

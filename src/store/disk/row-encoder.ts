@@ -12,6 +12,7 @@ import { isTombstone } from '../../crdt/collections/head.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { RowBatch } from '../../ports/engine.ts';
 import { positionOf } from '../../ring/position.ts';
+import type { Journal } from '../journal/journal.ts';
 import { refreshView } from '../memory/simple-forms.ts';
 import { ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, type StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
@@ -42,10 +43,12 @@ export class RowEncoder {
   /** The damaged rows that the open transaction deletes. */
   private replacedRows: DamagedRow[] = [];
   private readonly keys: WritableKeyspace;
+  private readonly journal: Pick<Journal, 'position'>;
   private readonly damage: Damage;
 
-  constructor(keys: WritableKeyspace, damage: Damage) {
+  constructor(keys: WritableKeyspace, journal: Pick<Journal, 'position'>, damage: Damage) {
     this.keys = keys;
+    this.journal = journal;
     this.damage = damage;
   }
 
@@ -110,7 +113,7 @@ export class RowEncoder {
     const start = writer.pos;
     encodeObject(writer, object, isSpread, entryRows?.leafRows);
     const length = writer.pos - start;
-    const { position } = this.keys.journal;
+    const { position } = this.journal;
     batch.puts.push([
       ...rowName,
       rowDeadline(object),
