@@ -10,7 +10,6 @@ import { CATCH_UP_MS, HORIZON_MS, UNNOTICED_MS } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import type { Clock } from '../ports/clock.ts';
 import type { Peers } from './bus/peers.ts';
-import type { ClusterOptions } from './cluster-deps.ts';
 import type { OtherSites } from './events/other-sites.ts';
 import type { Ring } from './membership/ring-state.ts';
 import type { Readiness } from './readiness/readiness.ts';
@@ -24,7 +23,6 @@ interface ClusterView {
   readonly ring: Ring;
   readonly routes: Routes;
   readonly self: string;
-  readonly options: ClusterOptions;
 }
 
 /** A member counts as lost when it has been suspected for this long, in ms. Most suspicions are over sooner. */
@@ -52,11 +50,13 @@ export class Contact {
   private healthEpoch = -1;
   private readonly cluster: ClusterView;
   private readonly clock: Clock;
+  private readonly expireWaitMs: () => number;
 
-  constructor(cluster: ClusterView, clock: Clock, onLost: () => void) {
+  constructor(cluster: ClusterView, clock: Clock, expireWaitMs: () => number, onLost: () => void) {
     this.onLost = onLost;
     this.cluster = cluster;
     this.clock = clock;
+    this.expireWaitMs = expireWaitMs;
     this.memberApartAt = this.anybodyApartAt = clock.monotonic();
   }
 
@@ -105,9 +105,9 @@ export class Contact {
    * that reaches a majority of the partition's replicas waits for unreachable members no longer than `expire-wait`.
    */
   expiresUpTo(p: number): number {
-    const { ring, self, otherSites, options } = this.cluster;
+    const { ring, self, otherSites } = this.cluster;
     if (ring.isSole(self) && !otherSites.mayExist) return Number.POSITIVE_INFINITY;
-    const waitedUpTo = this.clock.now() - options.expireWait();
+    const waitedUpTo = this.clock.now() - this.expireWaitMs();
     return waitedUpTo > this.membersHeardUpTo && this.reachesMost(p) ? waitedUpTo : this.membersHeardUpTo;
   }
 

@@ -95,9 +95,9 @@ export class Bus {
     this.options = o;
     this.credentials = new Credentials(o, o.tls);
     this.partBytes = o.partBytes ?? PART_BYTES;
-    this.dialer = new Dialer(this);
-    this.setup = new LinkSetup(this);
-    this.renewals = new Renewals(this);
+    this.dialer = new Dialer(this, o);
+    this.setup = new LinkSetup(this, o);
+    this.renewals = new Renewals(this, o.timers);
     this.complaints = new Complaints(o);
     this.failedHandshakes = new FailedHandshakes(o);
     this.lastSweepAt = o.clock.monotonic();

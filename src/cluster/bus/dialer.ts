@@ -39,7 +39,6 @@ export function whyNotConnected({ address }: DialTarget, error: unknown): string
 
 /** The part of the `Bus` that its dialer uses. */
 export interface DialerOwner {
-  readonly options: BusOptions;
   readonly isClosed: boolean;
   readonly isSuspended: boolean;
   readonly isRetired: boolean;
@@ -55,14 +54,18 @@ export interface DialerOwner {
   reportRefusal(address: string, why: string, level: 'warn' | 'debug', about?: string): void;
 }
 
+type DialerOptions = Pick<BusOptions, 'transport' | 'clock' | 'timers' | 'random'>;
+
 export class Dialer {
   private readonly bus: DialerOwner;
+  private readonly options: DialerOptions;
   private readonly wants = new Map<string, DialTarget>();
   /** The reason for the last failed attempt, for each wanted address that has no link. */
   private readonly troubles = new Map<string, string>();
 
-  constructor(bus: DialerOwner) {
+  constructor(bus: DialerOwner, options: DialerOptions) {
     this.bus = bus;
+    this.options = options;
   }
 
   /** Keeps a link with the node at `address` (`host:port`), redialling as needed, until `forget` is called. */
@@ -156,7 +159,7 @@ export class Dialer {
     const { credentials } = this.bus;
     const timeoutMs = CONNECT_TIMEOUT_MS;
     const tls = skipsTls && credentials.isTlsOptional ? undefined : (credentials.tls ?? undefined);
-    return this.bus.options.transport.connect({ host, port, timeoutMs, tls, keepAliveSeconds: KEEPALIVE_SECONDS });
+    return this.options.transport.connect({ host, port, timeoutMs, tls, keepAliveSeconds: KEEPALIVE_SECONDS });
   }
 
   /** Schedules the next connection attempt, after an attempt has failed or a link has gone down. */
@@ -167,7 +170,7 @@ export class Dialer {
       this.bus.isRetired || w.isSelf || this.bus.linksByNode.has(w.nodeId)
         ? REDIAL_ALIAS_MS
         : Math.min(REDIAL_LAST_MS, REDIAL_FIRST_MS * 2 ** Math.min(w.failures++, 16));
-    w.timer = this.bus.options.timers.after(pause * (0.5 + this.bus.options.random.next() / 2), () => this.dial(w));
+    w.timer = this.options.timers.after(pause * (0.5 + this.options.random.next() / 2), () => this.dial(w));
   }
 
   /** Resets the backoff and dials at once: the addresses of the given node, or all addresses if no id is given. */
@@ -213,7 +216,7 @@ export class Dialer {
   }
 
   onLinkDown(wire: Wire): void {
-    const lived = this.bus.options.clock.monotonic() - wire.upSince;
+    const lived = this.options.clock.monotonic() - wire.upSince;
     for (const w of this.wants.values()) {
       if (w.nodeId !== wire.nodeId || w.wire !== null || w.isConnecting) continue;
       // The backoff is reset only if the link has lasted a while. A link that drops at once counts as a failed dial.

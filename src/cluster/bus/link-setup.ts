@@ -32,6 +32,7 @@ import {
   type Versions,
 } from './handshake.ts';
 import { KNOWN_NODE } from './link-policy.ts';
+import type { BusOptions } from './options.ts';
 import type { Renewals } from './renewals.ts';
 import { type DialTarget, DOWN, HANDSHAKING, PROVEN, UP, Wire, type WireOwner } from './wire.ts';
 
@@ -66,8 +67,11 @@ interface SetupOwner
   onHandshakeFailure(wire: Wire, why: string, level: 'warn' | 'debug'): void;
 }
 
+type SetupOptions = Pick<BusOptions, 'hello' | 'versions' | 'clock' | 'timers' | 'random'>;
+
 export class LinkSetup {
   private readonly bus: SetupOwner;
+  private readonly options: SetupOptions;
   private readonly versions: Versions;
   private readonly ownId: string;
   /** The accepted connections that are not authenticated yet, oldest first. */
@@ -77,15 +81,16 @@ export class LinkSetup {
   /** The address of another server that has this node's id, and the monotonic time of the last handshake with it. */
   private twinSighting: { address: string; at: number } | null = null;
 
-  constructor(bus: SetupOwner) {
+  constructor(bus: SetupOwner, options: SetupOptions) {
     this.bus = bus;
-    this.versions = bus.options.versions ?? [MIN_BUS_VERSION, BUS_VERSION];
-    this.ownId = bus.options.hello('', KNOWN_NODE).nodeId;
+    this.options = options;
+    this.versions = options.versions ?? [MIN_BUS_VERSION, BUS_VERSION];
+    this.ownId = options.hello('', KNOWN_NODE).nodeId;
   }
 
   /** The address of another running server that has this node's id, or null if none was seen recently. */
   get twin(): string | null {
-    return this.twinSighting !== null && this.bus.options.clock.monotonic() - this.twinSighting.at < TWIN_MS
+    return this.twinSighting !== null && this.options.clock.monotonic() - this.twinSighting.at < TWIN_MS
       ? this.twinSighting.address
       : null;
   }
@@ -104,12 +109,12 @@ export class LinkSetup {
   }
 
   beginHandshake(role: Role, connection: Connection, want: DialTarget | null): Wire {
-    const nonce = this.bus.options.random.bytes(NONCE_BYTES);
+    const nonce = this.options.random.bytes(NONCE_BYTES);
     // The run id only has to be random, so it is taken from the first nonce.
     if (this.runId === 0) this.runId = nonce.readUInt32LE(0);
-    const hello = this.bus.options.hello(connection.local, want?.reason ?? KNOWN_NODE);
+    const hello = this.options.hello(connection.local, want?.reason ?? KNOWN_NODE);
     const shake = new Handshake(role, this.bus.credentials.keys, this.versions, { ...hello, run: this.runId }, nonce);
-    const deadline = this.bus.options.timers.after(HANDSHAKE_MS, () => {
+    const deadline = this.options.timers.after(HANDSHAKE_MS, () => {
       if (wire.isMuted) this.bus.end(wire);
       else this.refuse(wire, 'timeout', CLOSE_TEXTS.timeout);
     });
@@ -158,7 +163,7 @@ export class LinkSetup {
     if (reply !== null) wire.queueControlFrame(reply.kind, reply.payload);
     if (refusal !== null) {
       if (refusal.reason === 'sameId')
-        this.twinSighting = { address: placeOf(wire), at: this.bus.options.clock.monotonic() };
+        this.twinSighting = { address: placeOf(wire), at: this.options.clock.monotonic() };
       this.refuse(wire, refusal.reason, refusal.why);
     } else if (proven) this.onProven(wire);
   }
@@ -269,7 +274,7 @@ export class LinkSetup {
   private isTwin(old: Wire, wire: Wire): boolean {
     const { run } = wire.hello;
     if (run === old.hello.run) return false;
-    const now = this.bus.options.clock.monotonic();
+    const now = this.options.clock.monotonic();
     const isAsked = old.rivalRun === run;
     const answers = isAsked && old.hasAnswered;
     if (isAsked && !answers && now - old.askedAt >= CHALLENGE_MS) return false;
@@ -297,7 +302,7 @@ export class LinkSetup {
     old.challenger = wire;
     old.queueControlFrame(KIND_PING);
     old.flush();
-    wire.restartDeadline(this.bus.options.timers.after(CHALLENGE_MS, () => this.confirm(wire)));
+    wire.restartDeadline(this.options.timers.after(CHALLENGE_MS, () => this.confirm(wire)));
   }
 
   /** Closes the connection that was waiting to replace this link, because data has arrived and the link is alive. */
@@ -334,7 +339,7 @@ export class LinkSetup {
 
   private install(wire: Wire): void {
     const { nodeId } = wire.hello;
-    wire.setUp(this.bus.options.clock.monotonic());
+    wire.setUp(this.options.clock.monotonic());
     const old = this.bus.linksByNode.get(nodeId);
     if (old !== undefined) {
       const rival = old.challenger;

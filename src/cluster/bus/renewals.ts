@@ -7,7 +7,7 @@
  * fails stays as it is, and the renewal is retried.
  */
 import { getOrAdd } from '../../base/lists.ts';
-import type { Timer } from '../../ports/clock.ts';
+import type { Timer, Timers } from '../../ports/clock.ts';
 import type { Complaints } from './complaints.ts';
 import type { Credentials } from './credentials.ts';
 import { type Dialer, type DialerOwner, whyNotConnected } from './dialer.ts';
@@ -20,9 +20,7 @@ const RETRY_FIRST_MS = 250;
 export const RETRY_LAST_MS = 5000;
 
 /** The part of the `Bus` that renewals use. */
-interface RenewalOwner
-  extends Pick<WireOwner, 'options' | 'listener' | 'end'>,
-    Pick<DialerOwner, 'setup' | 'linksByNode'> {
+interface RenewalOwner extends Pick<WireOwner, 'listener' | 'end'>, Pick<DialerOwner, 'setup' | 'linksByNode'> {
   readonly credentials: Credentials;
   readonly complaints: Complaints;
   readonly dialer: Dialer;
@@ -58,10 +56,12 @@ export interface OutdatedLinks {
 
 export class Renewals {
   private readonly bus: RenewalOwner;
+  private readonly timers: Timers;
   private readonly byLink = new Map<Wire, Renewal>();
 
-  constructor(bus: RenewalOwner) {
+  constructor(bus: RenewalOwner, timers: Timers) {
     this.bus = bus;
+    this.timers = timers;
   }
 
   outdated(): OutdatedLinks {
@@ -149,7 +149,7 @@ export class Renewals {
   private retryLater(renewal: Renewal): void {
     const pauseMs = Math.min(RETRY_LAST_MS, RETRY_FIRST_MS * 2 ** renewal.retries++);
     renewal.timer?.cancel();
-    renewal.timer = this.bus.options.timers.after(pauseMs, () => this.attempt(renewal, true));
+    renewal.timer = this.timers.after(pauseMs, () => this.attempt(renewal, true));
   }
 
   /** Handles an attempt whose connection has closed before the end of its handshake. `onFailure` may follow. */
@@ -199,7 +199,7 @@ export class Renewals {
       this.bus.end(link);
       return;
     }
-    this.bus.options.timers.endOfTick(() => {
+    this.timers.endOfTick(() => {
       if (link.phase === UP) successor.takeInput();
       if (link.phase !== UP) return;
       this.onSettled(link);

@@ -9,7 +9,7 @@ import type { Layout } from '../../ring/layout.ts';
 import { Expulsion, judgeAbsences, type Sighting, seesMajority } from './expulsion.ts';
 import type { Gossip } from './gossip.ts';
 import type { LastHeard } from './last-heard.ts';
-import type { MembershipDeps } from './membership-deps.ts';
+import type { MembershipDeps, MembershipOptions } from './membership-deps.ts';
 import type { MembershipStorage } from './membership-storage.ts';
 import type { Ring } from './ring-state.ts';
 
@@ -32,8 +32,11 @@ const ABSENCES_MS = 60_000;
 /** If the layout still contains an expelled node after this many ms, a layout without that node replaces it. */
 const EXPELLED_MS = 3000;
 
+type AbsenceOptions = Pick<MembershipOptions, 'w' | 'tombstoneGrace'>;
+
 export class AbsenceWatch {
   private readonly deps: MembershipDeps;
+  private readonly options: AbsenceOptions;
   private readonly membership: MembershipView;
   readonly expulsion = new Expulsion();
   private savedAt = 0;
@@ -42,8 +45,9 @@ export class AbsenceWatch {
   /** The hash of a layout that contains an expelled node, and when this node noticed that, in monotonic ms. */
   private staleLayout: { hash: number; at: number } | null = null;
 
-  constructor(deps: MembershipDeps, membership: MembershipView) {
+  constructor(deps: MembershipDeps, options: AbsenceOptions, membership: MembershipView) {
     this.deps = deps;
+    this.options = options;
     this.membership = membership;
   }
 
@@ -109,9 +113,9 @@ export class AbsenceWatch {
       self,
       members,
       awayMs: (id) => expulsion.awayMs(id),
-      graceMs: this.deps.options.tombstoneGrace(),
+      graceMs: this.options.tombstoneGrace(),
       n: ring.n,
-      w: this.deps.options.w,
+      w: this.options.w,
       partitions: ring.partitions,
       homes: (p) => ring.homes(p),
       gaining: (p) => ring.confirmingHomes(p),
@@ -145,7 +149,7 @@ export class AbsenceWatch {
   /** Expels overdue nodes that stopped before they had handed over their keys, since they hold back tombstones too. */
   private expelDeadLeavers(): void {
     const { lastHeard, ring } = this.membership;
-    const graceMs = this.deps.options.tombstoneGrace();
+    const graceMs = this.options.tombstoneGrace();
     for (const id of lastHeard.outsiders())
       if (graceMs > 0 && this.membership.holdsKeys(id) && !ring.isOwner(id) && lastHeard.silentMs(id) >= graceMs)
         this.membership.expel(id, 'tombstone-grace');

@@ -23,7 +23,7 @@ import { Peer } from '../bus/peers.ts';
 import { ASK_JOIN, Rpc } from '../bus/rpc.ts';
 import { type AcceptorView, ADDRESS_IN_USE, JoinAcceptor } from './join-acceptor.ts';
 import { type JoinAnswer, type JoinRequest, readAnswer, writeRequest } from './join-message.ts';
-import type { MembershipDeps } from './membership-deps.ts';
+import type { MembershipDeps, MembershipOptions } from './membership-deps.ts';
 import type { RingState } from './ring-state.ts';
 
 /** The part of `Membership` that a joining node uses. */
@@ -63,12 +63,15 @@ interface Stranger {
   hasCluster: boolean;
 }
 
+type JoinOptions = Pick<MembershipOptions, 'autoJoin' | 'founders'>;
+
 export class Join {
   /** True if this node replaces the member that it was before it lost its disk. */
   replacesFormerSelf = false;
   /** The last logged reason why this node is waiting to join, or '' if none has been logged. */
   waitReason = '';
   private readonly deps: MembershipDeps;
+  private readonly options: JoinOptions;
   private readonly membership: MembershipView;
   private readonly joinAcceptor: JoinAcceptor;
   private readonly strangers = new Map<string, Stranger>();
@@ -82,8 +85,9 @@ export class Join {
   private nextAsk = 0;
   private waitLoggedAt = 0;
 
-  constructor(deps: MembershipDeps, membership: MembershipView) {
+  constructor(deps: MembershipDeps, options: JoinOptions, membership: MembershipView) {
     this.deps = deps;
+    this.options = options;
     this.membership = membership;
     this.startedAt = deps.clock.monotonic();
     this.joinAcceptor = new JoinAcceptor(deps, membership);
@@ -97,10 +101,10 @@ export class Join {
   }
 
   start(): void {
-    const { seeds, ownAddress, options } = this.deps;
+    const { seeds, ownAddress } = this.deps;
     this.startedAt = this.deps.clock.monotonic();
     const isOwnSeed = seeds.list.every((seed) => seed === ownAddress.bus);
-    if (this.membership.ring.layout === null && isOwnSeed && options.founders === 1) this.foundCluster([]);
+    if (this.membership.ring.layout === null && isOwnSeed && this.options.founders === 1) this.foundCluster([]);
   }
 
   stop(): void {
@@ -185,7 +189,7 @@ export class Join {
   /** True if this node is not a member yet and wants to become one automatically (`cluster-auto-join yes`). */
   get awaitsMembership(): boolean {
     const { membership } = this;
-    return this.deps.options.autoJoin && !membership.isLeaving(membership.self) && !membership.isMember;
+    return this.options.autoJoin && !membership.isLeaving(membership.self) && !membership.isMember;
   }
 
   private leaveFor(link: Link): void {
@@ -223,7 +227,7 @@ export class Join {
     const reached = this.deps.seeds.list.map((seed) => addressBook.reachOf(seed));
     const waited = now - this.startedAt;
     if (waited > TELL_AFTER_MS) this.logWait(this.whyNoCluster());
-    if (!this.deps.options.autoJoin || now - this.linksChangedAt < SETTLE_MS) return;
+    if (!this.options.autoJoin || now - this.linksChangedAt < SETTLE_MS) return;
     // A seed that was refused for having different key groups may belong to a cluster already. A cluster founded here
     // could never merge with that one, and would serve clients separately.
     if (this.unreachedSeeds().some((why) => why.endsWith(CLOSE_TEXTS.groups))) return;
@@ -243,9 +247,9 @@ export class Join {
    * node that is being added would otherwise vouch for a seed that has lost its disk.
    */
   private get hasFounders(): boolean {
-    const { bus, seeds, options } = this.deps;
+    const { bus, seeds } = this.deps;
     const links = seeds.list.flatMap((seed) => seeds.addressesOf(seed)).flatMap((x) => bus.dialer.linkAt(x) ?? []);
-    return new Set(links.map(({ nodeId }) => nodeId)).size + 1 >= options.founders;
+    return new Set(links.map(({ nodeId }) => nodeId)).size + 1 >= this.options.founders;
   }
 
   /** Returns one line for each unreachable seed, with the seed and the reason. */
@@ -262,7 +266,7 @@ export class Join {
   private whyNoCluster(): string {
     const whys = this.unreachedSeeds();
     if (whys.length > 0) return `seeds can't be reached: ${whys.join('; ')}`;
-    const { autoJoin, founders } = this.deps.options;
+    const { autoJoin, founders } = this.options;
     const why = 'no reachable node belongs to a cluster';
     if (!autoJoin) return `${why}: run gramme plan and gramme commit to create one`;
     return this.hasFounders ? why : `${why}, and it takes ${founders} seeds to found one (cluster-founders)`;

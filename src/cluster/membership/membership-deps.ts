@@ -42,7 +42,6 @@ export interface MembershipDeps extends BasicPorts {
   rpc: Rpc;
   ownAddress: OwnAddress;
   seeds: Seeds;
-  options: MembershipOptions;
   past: ClusterPast;
   /** Returns `Standing.listStage`. */
   listStage: () => number;

@@ -17,7 +17,7 @@ import type { Timer } from '../../ports/clock.ts';
 import { type Layout, layoutHash, type Member } from '../../ring/layout.ts';
 import type { Hello } from '../bus/handshake.ts';
 import type { Link } from '../bus/link.ts';
-import { KNOWN_NODE, type Reason } from '../bus/link-policy.ts';
+import { KNOWN_NODE, MET, type Reason } from '../bus/link-policy.ts';
 import { GOSSIP, RING, RING_NAME } from '../bus/messages.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
 import { AddressBook } from '../discovery/address-book.ts';
@@ -28,7 +28,7 @@ import { type Entry, effectiveMark, type Facts, GOSSIP_MS, Gossip, type GossipCh
 import { Join } from './join.ts';
 import { LastHeard } from './last-heard.ts';
 import { LayoutPlanner } from './layout-planner.ts';
-import type { MembershipDeps } from './membership-deps.ts';
+import type { MembershipDeps, MembershipOptions } from './membership-deps.ts';
 import { MembershipStorage } from './membership-storage.ts';
 import { ownHello } from './own-hello.ts';
 import { ReplicaCount } from './replica-count.ts';
@@ -80,6 +80,7 @@ export class Membership {
   private resolveJoined: () => void = () => {};
   private listener: MembershipListener | null = null;
   private readonly deps: MembershipDeps;
+  private readonly options: MembershipOptions;
   private readonly runningTimers: Timer[] = [];
   /** When this node started, in monotonic ms. */
   startedAt = 0;
@@ -89,8 +90,9 @@ export class Membership {
   /** For each link, the hash of the layout that was last received over it. */
   private readonly layoutsHeard = new WeakMap<Link, number>();
 
-  private constructor(deps: MembershipDeps, ring: Ring) {
+  private constructor(deps: MembershipDeps, options: MembershipOptions, ring: Ring) {
     this.deps = deps;
+    this.options = options;
     this.ring = ring;
     this.joined = new Promise((resolve) => {
       this.resolveJoined = resolve;
@@ -103,16 +105,16 @@ export class Membership {
     this.seedLookup = new SeedLookup(deps, this);
     this.planner = new LayoutPlanner(deps, this);
     this.lastHeard = new LastHeard(deps, this);
-    this.absences = new AbsenceWatch(deps, this);
-    this.replicaCount = new ReplicaCount(deps, this);
+    this.absences = new AbsenceWatch(deps, options, this);
+    this.replicaCount = new ReplicaCount(deps, options.n, this);
     this.clusterMerge = new ClusterMerge(deps, this);
     this.duplicateNode = new DuplicateNode(deps, () => this.listener?.onExpelled());
-    this.joining = new Join(deps, this);
+    this.joining = new Join(deps, options, this);
   }
 
-  static async open(deps: MembershipDeps): Promise<Membership> {
-    const m = new Membership(deps, await Ring.load(deps.store.engine, deps.options.n()));
-    await m.storage.load(deps.options.autoJoin);
+  static async open(deps: MembershipDeps, options: MembershipOptions): Promise<Membership> {
+    const m = new Membership(deps, options, await Ring.load(deps.store.engine, options.n()));
+    await m.storage.load(options.autoJoin);
     m.gossip.change({ bus: deps.ownAddress.bus, client: deps.ownAddress.client });
     m.gossipLayout();
     m.wasMember = m.isMember;
@@ -188,7 +190,7 @@ export class Membership {
   }
 
   hello(local: string, reason: Reason): Omit<Hello, 'run'> {
-    return ownHello(this.deps, this, local, reason);
+    return ownHello(this.deps, this.options.autoJoin, this, local, reason);
   }
 
   /** Sets the listener. This is separate from `start`, because peers can connect before this node begins to dial. */
@@ -202,7 +204,7 @@ export class Membership {
     this.joining.start();
     this.addressBook.dial();
     this.seedLookup.step();
-    if (!this.deps.options.autoJoin || this.ring.isMember(this.self)) this.resolveJoined();
+    if (!this.options.autoJoin || this.ring.isMember(this.self)) this.resolveJoined();
     if (this.ring.layout !== null) this.storage.save();
     this.runningTimers.push(timers.every(STEP_MS, () => this.step()));
     this.runningTimers.push(timers.every(GOSSIP_MS, () => this.gossipRound()));
@@ -544,7 +546,7 @@ export class Membership {
 
   /** Returns the facts that this server itself determines, with a new nonce. */
   private factsOfSession(session: number) {
-    const { host, zone, weight } = this.deps.options;
+    const { host, zone, weight } = this.options;
     const { bus, client } = this.deps.ownAddress;
     return { session, nonce: this.deps.random.bytes(4).readUInt32LE(0), bus, client, host, zone, weight };
   }
@@ -555,6 +557,11 @@ export class Membership {
    */
   leave(): void {
     this.announce({ leaving: true });
+  }
+
+  /** Contacts the node at this bus address. */
+  meet(address: string): void {
+    this.addressBook.add(address, MET);
   }
 
   /** Marks a non-member as having left, so that this node and, through gossip, all others stop dialing it. */

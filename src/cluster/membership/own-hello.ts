@@ -20,11 +20,12 @@ interface MembershipView {
 /** Builds this node's HELLO for the handshake of a connection whose local address is `local`. */
 export function ownHello(
   deps: MembershipDeps,
+  autoJoin: boolean,
   membership: MembershipView,
   local: string,
   reason: Reason,
 ): Omit<Hello, 'run'> {
-  const { store, ownAddress, seeds, options } = deps;
+  const { store, ownAddress, seeds } = deps;
   const { ring, isExpelled, isMember, clusterId } = membership;
   const { nodeId, session, founded, era, origins } = store.identity;
   const at = ownAddress.at(local);
@@ -32,7 +33,7 @@ export function ownHello(
   // have swapped addresses would appear to have the same seeds, and would merge.
   const joinedAt = ring.layout?.members.find((m) => m.id === nodeId)?.bus ?? at.bus;
   const names = [ownAddress.name, joinedAt === at.bus || seeds.list.length === 0 ? at.bus : ''].filter((x) => x !== '');
-  const seeks = !isExpelled && (seeds.list.length > 0 || (options.autoJoin && ring.members.length <= 1));
+  const seeks = !isExpelled && (seeds.list.length > 0 || (autoJoin && ring.members.length <= 1));
   const standing = {
     reason,
     isMember,

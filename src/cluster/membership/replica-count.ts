@@ -26,24 +26,27 @@ const ASK_MS = 2000;
 
 export class ReplicaCount {
   private readonly deps: MembershipDeps;
+  /** Returns this node's value of `cluster-n`. */
+  private readonly requested: () => number;
   private readonly membership: MembershipView;
   private isChecking = false;
   private isStopped = false;
   /** The reason to wait that was logged last, so that each is logged once. */
   private loggedWait = '';
 
-  constructor(deps: MembershipDeps, membership: MembershipView) {
+  constructor(deps: MembershipDeps, requested: () => number, membership: MembershipView) {
     this.deps = deps;
+    this.requested = requested;
     this.membership = membership;
     deps.rpc.on(ASK_REPLICA_COUNT, (_peer, _r, w) => {
-      w.varint(deps.options.n());
+      w.varint(this.requested());
       w.varint(membership.ring.n);
     });
   }
 
   /** Tries to change N if `cluster-n` differs from it. Runs once per gossip round. */
   check(): void {
-    const n = this.deps.options.n();
+    const n = this.requested();
     if (n === this.membership.ring.n) this.loggedWait = '';
     else if (this.membership.isMember && !this.isChecking) {
       this.isChecking = true;
@@ -64,7 +67,7 @@ export class ReplicaCount {
     const layout = membership.ring.layout!;
     if (!(await this.mayPublish(n))) return;
     const next = await deps.store.scheduler.tasks.layout.runInSlices(claiming(layout, layout.members, { n }));
-    if (this.isStopped || membership.ring.layout !== layout || !membership.isMember || deps.options.n() !== n) return;
+    if (this.isStopped || membership.ring.layout !== layout || !membership.isMember || this.requested() !== n) return;
     deps.log.info(
       { version: next.version, from: membership.ring.n, to: n },
       'all members have a new cluster-n: publishing a layout with that number of replicas',

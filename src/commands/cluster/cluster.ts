@@ -12,7 +12,6 @@ import { formatAddress } from '../../base/address.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { BUS_PORT_OFFSET, HIGHEST_PORT } from '../../base/limits.ts';
 import { groupBy } from '../../base/lists.ts';
-import { MET } from '../../cluster/bus/link-policy.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -299,7 +298,7 @@ function meet(c: CommandContext): void {
   const isAddress = /^(\d{1,3}\.){3}\d{1,3}$/.test(host) || /^[\da-fA-F:.]*:[\da-fA-F:.]*$/.test(host);
   if (!isAddress || port <= 0 || port > HIGHEST_PORT || bus <= 0 || bus > HIGHEST_PORT)
     throw new ReplyError(`ERR Invalid node address specified: ${host}:${argv.str(3)}`);
-  cluster.membership.addressBook.add(formatAddress(host, bus), MET);
+  cluster.membership.meet(formatAddress(host, bus));
   c.out.ok();
 }
 
