@@ -32,17 +32,11 @@ import {
   readEntries,
   readEntry,
   type SiteEntry,
+  type SiteList,
   siteNameOf,
   writeEntries,
   writeEntry,
 } from './site-list.ts';
-
-/** The part of `SiteLinks` that admission uses. */
-interface LinksView {
-  readonly bus: SiteBus;
-  ownEntry(): SiteEntry | null;
-  onAdmitted(node: RemoteNode, siteId: string): void;
-}
 
 const MAX_DEFINITIONS = 1 << 20;
 
@@ -68,21 +62,31 @@ interface SiteFacts {
   readonly definitions: readonly { name: string; timestamp: number; hash: number }[];
 }
 
+export interface AdmissionEvents {
+  /** Returns this site's current entry, or null while this node is not a settled member of its cluster. */
+  ownEntry(): SiteEntry | null;
+  isSeed(node: RemoteNode): boolean;
+  /** Called when the node's site is in the list and the list is on disk. */
+  onAdmitted(node: RemoteNode, siteId: string): void;
+}
+
 /** Thrown if the other end of a link belongs to this site. That is normal, as all nodes may share one list of seeds. */
 export class OwnSiteError extends Error {}
 
 export class SiteAdmission {
   private readonly deps: SiteDeps;
+  private readonly list: SiteList;
   private readonly rpc: Rpc;
-  private readonly links: LinksView;
+  private readonly events: AdmissionEvents;
   private readonly firstMeeting: FirstMeeting;
 
-  constructor(deps: SiteDeps, firstMeeting: FirstMeeting, links: LinksView) {
+  constructor(deps: SiteDeps, list: SiteList, firstMeeting: FirstMeeting, bus: SiteBus, events: AdmissionEvents) {
     this.deps = deps;
+    this.list = list;
     this.firstMeeting = firstMeeting;
-    this.rpc = links.bus.rpc;
-    this.links = links;
-    const { nodeOf } = links.bus;
+    this.rpc = bus.rpc;
+    this.events = events;
+    const { nodeOf } = bus;
     this.rpc.on(ASK_SITE_FACTS, (peer, _, w) => {
       const own = this.ownFacts(nodeOf(peer));
       writeFacts(w, own);
@@ -120,19 +124,18 @@ export class SiteAdmission {
   }
 
   private ownFacts(node: RemoteNode): SiteFacts {
-    const { cluster, store, server, options, list } = this.deps;
-    const { dialer } = this.links.bus.bus;
-    const entry = this.links.ownEntry();
+    const { cluster, store, server } = this.deps;
+    const entry = this.events.ownEntry();
     if (entry === null) throw new Error('one of the two nodes is not a member of a cluster at the moment');
     return {
       entry: { ...entry, floors: this.floors() },
       nodeId: store.identity.nodeId,
       origins: store.identity.origins,
-      linked: list.others.length,
-      hasAsSeed: options.seeds.some((seed) => dialer.linkAt(seed) === node.link),
+      linked: this.list.others.length,
+      hasAsSeed: this.events.isSeed(node),
       partitions: store.keys.partitions,
       groups: store.keys.groups.hash,
-      known: [...list.all],
+      known: [...this.list.all],
       stamp: store.identity.stamp,
       demands: cluster.outdatedFiles.demands,
       databases: store.keys.databasesByNumber.map((db) => db.index),
@@ -145,14 +148,15 @@ export class SiteAdmission {
   /** Returns this site's flush floors, raised to those of the sites that it has admitted. */
   private floors(): number[] {
     const own = this.deps.store.keys.databases.map((db) => db.floor);
-    return this.deps.list.others.reduce((all, site) => highestFloors(all, site.floors), own);
+    return this.list.others.reduce((all, site) => highestFloors(all, site.floors), own);
   }
 
   /**
    * Checks whether the site may be linked, and throws the reason if not. Resolves with a function that admits the site.
    */
   private async judge(node: RemoteNode, theirs: SiteFacts): Promise<() => Promise<void>> {
-    const { cluster, list, store, log } = this.deps;
+    const { list } = this;
+    const { cluster, store, log } = this.deps;
     const { entry } = theirs;
     if (list.get(entry.id)?.isForgotten === false) cluster.outdatedFiles.learn(theirs.demands);
     const check = () => {
@@ -196,7 +200,7 @@ export class SiteAdmission {
       await list.save();
       node.nodeId = theirs.nodeId;
       node.layout = entry.layout;
-      this.links.onAdmitted(node, entry.id);
+      this.events.onAdmitted(node, entry.id);
     };
   }
 
@@ -216,7 +220,7 @@ export class SiteAdmission {
   }
 
   private whyNotNew(own: SiteFacts, theirs: SiteFacts): string | null {
-    const { list } = this.deps;
+    const { list } = this;
     const name = siteNameOf(theirs.entry);
     const original = theirs.origins.find((id) => id === own.entry.id || list.get(id) !== undefined);
     if (original !== undefined || own.origins.includes(theirs.entry.id))

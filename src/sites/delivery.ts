@@ -13,25 +13,30 @@
  */
 
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
+import type { Rpc } from '../cluster/bus/rpc.ts';
 import { readField } from '../ring/layout.ts';
 import type { SiteDeps } from './deps.ts';
 import { ASK_CAUGHT_UP, ASK_DELIVERY, MEMBER_MS, SITE_TIMEOUT_MS } from './messages.ts';
 import { hasPartition, type PartitionBits, type RemoteSite } from './remote-site.ts';
-import type { Resync } from './resync.ts';
 import type { SiteBus } from './site-bus.ts';
-
-/** The part of `SiteLinks` that delivery uses. */
-interface LinksView {
-  readonly bus: SiteBus;
-  readonly resync: Resync;
-  deliveredUpTo(site: RemoteSite, dirtyFlagsOnly?: boolean): number;
-}
 
 /** The interval at which a waiting node checks its condition, in ms. `RETRY_MS` is the pause between attempts. */
 const POLL_MS = 5;
 const RETRY_MS = 100;
 /** The timeout of one attempt, in ms. It limits how long members keep waiting for a client that has disconnected. */
 const ATTEMPT_MS = 60_000;
+
+export interface DeliveryState {
+  readonly sites: ReadonlyMap<string, RemoteSite>;
+  /**
+   * Returns the time up to which the site has all of this node's writes, in monotonic ms.
+   * @param dirtyFlagsOnly true to consider only dirty flags, and to ignore records that are in flight
+   */
+  deliveredUpTo(site: RemoteSite, dirtyFlagsOnly: boolean): number;
+  claims(): PartitionBits;
+  /** Returns true if this site has never been linked. */
+  isNew(): boolean;
+}
 
 /** The limits of a wait. It ends at `until`, in monotonic ms, or as soon as `isWanted` returns false. */
 export interface WaitLimit {
@@ -41,14 +46,16 @@ export interface WaitLimit {
 
 export class Delivery {
   private readonly deps: SiteDeps;
-  private readonly links: LinksView;
+  private readonly state: DeliveryState;
+  private readonly remoteRpc: Rpc;
 
-  constructor(deps: SiteDeps, links: LinksView) {
+  constructor(deps: SiteDeps, { rpc: remoteRpc, nodeOf }: SiteBus, state: DeliveryState) {
     this.deps = deps;
-    this.links = links;
+    this.state = state;
+    this.remoteRpc = remoteRpc;
     deps.cluster.rpc.on(ASK_CAUGHT_UP, (_, r, w) => this.onCaughtUp(r, w));
-    links.bus.rpc.on(ASK_DELIVERY, async (peer, r, w) => {
-      const node = links.bus.nodeOf(peer);
+    remoteRpc.on(ASK_DELIVERY, async (peer, r, w) => {
+      const node = nodeOf(peer);
       const limit = { until: this.after(r.varint()), isWanted: () => node.isLinked };
       w.u8((await this.deliver(node.site!, limit)) ? 1 : 0);
     });
@@ -71,16 +78,15 @@ export class Delivery {
    * with the number of sites whose writes have all arrived.
    */
   awaitReceived(limit: WaitLimit): Promise<number> {
-    const { rpc } = this.links.bus;
     // A new site knows no other site yet, so it waits for at least one.
     return this.count(
-      () => (this.deps.list.isNew ? 1 : this.deps.sites.size),
+      () => (this.state.isNew() ? 1 : this.state.sites.size),
       limit,
       (site, own) =>
         this.repeat(own, async (ms) => {
           const node = site.coordinators.find((x) => x !== null);
           if (node === undefined) return false;
-          return (await rpc.call(node.peer, ASK_DELIVERY, (w) => w.varint(ms), SITE_TIMEOUT_MS)).u8() === 1;
+          return (await this.remoteRpc.call(node.peer, ASK_DELIVERY, (w) => w.varint(ms), SITE_TIMEOUT_MS)).u8() === 1;
         }),
     );
   }
@@ -92,11 +98,11 @@ export class Delivery {
   ): Promise<number> {
     const done = new Set<RemoteSite>();
     // A site that is forgotten meanwhile no longer counts.
-    const count = () => [...this.deps.sites.values()].filter((site) => done.has(site)).length;
+    const count = () => [...this.state.sites.values()].filter((site) => done.has(site)).length;
     let isOver = false;
     const begun = new Set<RemoteSite>();
     await this.poll({ until, isWanted }, () => {
-      for (const site of this.deps.sites.values()) {
+      for (const site of this.state.sites.values()) {
         if (begun.has(site)) continue;
         begun.add(site);
         void wait(site, { until, isWanted: () => !isOver }).then((ok) => ok && done.add(site));
@@ -128,7 +134,7 @@ export class Delivery {
   }
 
   private async onCaughtUp(r: ByteReader, w: ByteWriter): Promise<void> {
-    const site = this.deps.sites.get(r.str());
+    const site = this.state.sites.get(r.str());
     if (site === undefined) throw new Error('this node does not know the site');
     const [dirtyFlagsOnly, until] = [r.u8() === 1, this.after(r.varint())];
     const asked: string[] = [];
@@ -150,12 +156,12 @@ export class Delivery {
     const now = clock.monotonic();
     if ([...ring.owners].some((id) => peers.isHealthy(id) && !asked.includes(id)))
       throw new Error('the wait has left out a healthy member');
-    const claims = this.links.resync.updateClaims();
+    const claims = this.state.claims();
     // If the site is unreachable, the wait fails at once. The requesting node then retries.
     const isWanted = () => limit.isWanted() && site.isReachable;
-    if (!(await this.poll({ ...limit, isWanted }, () => this.links.deliveredUpTo(site, dirtyFlagsOnly) > now)))
+    if (!(await this.poll({ ...limit, isWanted }, () => this.state.deliveredUpTo(site, dirtyFlagsOnly) > now)))
       throw new Error('the other site has not received all writes of this node yet');
-    if (this.links.resync.updateClaims() !== claims) throw new Error('the coordinators changed during the wait');
+    if (this.state.claims() !== claims) throw new Error('the coordinators changed during the wait');
     return claims;
   }
 

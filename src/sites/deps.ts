@@ -4,8 +4,6 @@ import type { AddressOptions } from '../cluster/discovery/own-address.ts';
 import type { BasicPorts } from '../ports/clock.ts';
 import type { TlsOptions, Transport } from '../ports/transport.ts';
 import type { Store } from '../store/store.ts';
-import type { RemoteSite } from './remote-site.ts';
-import type { SiteList } from './site-list.ts';
 
 export interface SiteOptions {
   name: string;
@@ -33,9 +31,6 @@ export interface SiteDeps extends BasicPorts {
   server: SiteServer;
   transport: Transport;
   options: SiteOptions;
-  list: SiteList;
-  /** The other sites that are not forgotten, by id. */
-  sites: ReadonlyMap<string, RemoteSite>;
 }
 
 export function messageOf(error: unknown): string {

@@ -38,13 +38,15 @@ interface Batch {
 export class FeedSender {
   readonly stats = { sent: 0, dropped: 0 };
   private readonly deps: SiteDeps;
+  private readonly sites: ReadonlyMap<string, RemoteSite>;
   private readonly batches: Batch[] = [];
   private readonly spare = new Pool<ByteWriter>(SPARE_WRITERS, (w) => spoilBytes(w.buf));
   private readonly filled = new Set<RemoteNode>();
   private timer: Timer | null = null;
 
-  constructor(deps: SiteDeps) {
+  constructor(deps: SiteDeps, sites: ReadonlyMap<string, RemoteSite>) {
     this.deps = deps;
+    this.sites = sites;
   }
 
   /**
@@ -52,11 +54,11 @@ export class FeedSender {
    * @param quorumBatch the batch whose completion commits the write; null if the write is already committed
    */
   add(slot: number, buf: Buffer, start: number, end: number, quorumBatch: QuorumBatch | null): void {
-    if (this.deps.sites.size === 0) return;
-    const { store, clock, sites } = this.deps;
+    if (this.sites.size === 0) return;
+    const { store, clock } = this.deps;
     if (end - start > FRAME_BYTES) {
       const since = clock.monotonic();
-      for (const site of sites.values()) this.drop(site, store.keys.partitionOf(slot), since);
+      for (const site of this.sites.values()) this.drop(site, store.keys.partitionOf(slot), since);
       return;
     }
     let last = this.batches[this.batches.length - 1];
@@ -107,7 +109,7 @@ export class FeedSender {
   }
 
   private distribute({ w, since }: Batch): void {
-    const { store, cluster, sites } = this.deps;
+    const { store, cluster } = this.deps;
     const { keys } = store;
     const r = new ByteReader(w.buf, 0, w.pos);
     while (!r.done) {
@@ -117,7 +119,7 @@ export class FeedSender {
       const start = r.pos;
       r.skip(r.u32());
       const p = keys.partitionOf(slot);
-      for (const site of sites.values()) {
+      for (const site of this.sites.values()) {
         const node = breaks.feedsReplica ? anotherThan(site.coordinators[p], site) : site.coordinators[p];
         if (!isCommitted || node === null || WINDOW_BYTES.isExceededBy(node.unackedBytes)) {
           this.drop(site, p, since);

@@ -20,7 +20,7 @@ import { BATCH_BYTES, loadKey, withHeads, withoutLeaves } from '../store/disk/ba
 import type { Database, KeyPlace } from '../store/keyspace/database.ts';
 import type { SiteDeps } from './deps.ts';
 import { ASK_CONSENT, ASK_VOIDED, MEMBER_MS, SITE_TIMEOUT_MS } from './messages.ts';
-import { readFloors } from './site-list.ts';
+import { readFloors, type SiteList } from './site-list.ts';
 
 /**
  * After a member has consented to a site, it refuses other sites for this long, in ms. The requesting node relies on
@@ -34,11 +34,13 @@ const SLICE_KEYS = tunable('site-meeting-keys', 256, 1);
 
 export class FirstMeeting {
   private readonly deps: SiteDeps;
+  private readonly list: SiteList;
   private consent = { siteId: '', until: 0 };
   private search: { floors: string; until: number; found: Promise<number> } | null = null;
 
-  constructor(deps: SiteDeps) {
+  constructor(deps: SiteDeps, list: SiteList) {
     this.deps = deps;
+    this.list = list;
     const { rpc } = deps.cluster;
     rpc.on(ASK_VOIDED, async (_, r, w) => w.varint(1 + (await this.voidedDatabase(readFloors(r)))));
     rpc.on(ASK_CONSENT, (_, r, w) => w.varint(this.consentTo(r.str())));
@@ -87,7 +89,7 @@ export class FirstMeeting {
   private consentTo(siteId: string): number {
     const now = this.deps.clock.monotonic();
     if (now >= this.consent.until) this.consent = { siteId, until: now + CONSENT_MS };
-    const isLinked = this.deps.list.others.length > 0 && this.deps.list.get(siteId) === undefined;
+    const isLinked = this.list.others.length > 0 && this.list.get(siteId) === undefined;
     if (isLinked || this.consent.siteId !== siteId)
       throw new Error('the site is being linked with a third site at the moment; this link is retried');
     return Math.max(0, Math.floor(this.consent.until - now - CONSENT_MS / 2));

@@ -41,10 +41,12 @@ export class Resync {
   private readonly turns = new WeakMap<RemoteNode, { next: number; nextRound: number }>();
   private readonly handingOver = new Set<RemoteSite>();
   private readonly deps: SiteDeps;
+  private readonly sites: ReadonlyMap<string, RemoteSite>;
   private readonly exchange: MerkleExchange;
 
-  constructor(deps: SiteDeps, exchange: MerkleExchange) {
+  constructor(deps: SiteDeps, sites: ReadonlyMap<string, RemoteSite>, exchange: MerkleExchange) {
     this.deps = deps;
+    this.sites = sites;
     this.exchange = exchange;
     deps.cluster.rpc.on(TELL_OUT_OF_STEP, (_, r) => this.onDirtyFlags(r));
   }
@@ -70,7 +72,7 @@ export class Resync {
       if (routes.coordinates(p) && routes.of(p).isHome) bits[p >> 3] |= 1 << (p & 7);
     this.claims = bits.latin1Slice();
     this.reach = ring.members.filter((id) => peers.isHealthy(id)).length;
-    for (const site of this.deps.sites.values()) this.markOwnDirty(site);
+    for (const site of this.sites.values()) this.markOwnDirty(site);
     return this.claims;
   }
 
@@ -83,11 +85,11 @@ export class Resync {
    * replication, for example by repair. It is possible that no node has sent that write to the other sites.
    */
   onLateWrite(p: number): void {
-    if (this.coordinates(p)) for (const site of this.deps.sites.values()) site.markDirty(p);
+    if (this.coordinates(p)) for (const site of this.sites.values()) site.markDirty(p);
   }
 
   sweep(now: number): void {
-    for (const site of this.deps.sites.values()) {
+    for (const site of this.sites.values()) {
       if (!this.handingOver.has(site)) void this.handOver(site);
       for (const node of site.nodes) {
         const turn = getOrAdd(this.turns, node, () => ({ next: 0, nextRound: now + ROUND_MS }));
@@ -127,7 +129,7 @@ export class Resync {
   }
 
   private onDirtyFlags(r: ByteReader): void {
-    const site = this.deps.sites.get(r.str());
+    const site = this.sites.get(r.str());
     if (site === undefined) throw new Error('this node does not know the site');
     while (!r.done) site.markDirty(r.varint());
   }

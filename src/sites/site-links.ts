@@ -19,7 +19,7 @@ import { FEED, FEED_TAKEN, HEARTBEAT, SITE_TIMEOUT_MS, TELL_FLOORS, TELL_SITES }
 import { NEVER, type RemoteNode, type RemoteSite } from './remote-site.ts';
 import { Resync } from './resync.ts';
 import { SiteBus } from './site-bus.ts';
-import { readEntries, readFloors, type SiteEntry, siteNameOf } from './site-list.ts';
+import { readEntries, readFloors, type SiteEntry, type SiteList, siteNameOf } from './site-list.ts';
 
 const BEAT_MS = 250;
 /**
@@ -61,17 +61,29 @@ export class SiteLinks {
   private speaksFor: string | null = null;
   private nextBeat = 0;
   private readonly deps: SiteDeps;
+  private readonly list: SiteList;
+  private readonly sites: ReadonlyMap<string, RemoteSite>;
 
-  constructor(deps: SiteDeps, firstMeeting: FirstMeeting) {
-    const { list } = deps;
+  constructor(deps: SiteDeps, list: SiteList, sites: ReadonlyMap<string, RemoteSite>, firstMeeting: FirstMeeting) {
     this.deps = deps;
+    this.list = list;
+    this.sites = sites;
     const bus = (this.bus = new SiteBus(deps));
     const { rpc, messages, nodeOf } = bus;
-    this.sender = new FeedSender(deps);
+    this.sender = new FeedSender(deps, sites);
     this.receiver = new FeedReceiver(deps);
-    this.resync = new Resync(deps, bus.exchange);
-    this.admission = new SiteAdmission(deps, firstMeeting, this);
-    this.delivery = new Delivery(deps, this);
+    this.resync = new Resync(deps, sites, bus.exchange);
+    this.admission = new SiteAdmission(deps, list, firstMeeting, bus, {
+      ownEntry: () => this.ownEntry(),
+      isSeed: (node) => deps.options.seeds.some((seed) => bus.bus.dialer.linkAt(seed) === node.link),
+      onAdmitted: (node, id) => this.onAdmitted(node, id),
+    });
+    this.delivery = new Delivery(deps, bus, {
+      sites,
+      deliveredUpTo: (site, dirtyFlagsOnly) => this.deliveredUpTo(site, dirtyFlagsOnly),
+      claims: () => this.resync.updateClaims(),
+      isNew: () => list.isNew,
+    });
     messages.on(HEARTBEAT, (peer, r) => this.onHeartbeat(nodeOf(peer), r));
     messages.on(FEED, (peer, r) => this.receiver.onFeed(nodeOf(peer), r.buf.subarray(r.pos, r.end)));
     messages.on(FEED_TAKEN, (peer, r) => this.sender.onTaken(nodeOf(peer), r));
@@ -93,7 +105,7 @@ export class SiteLinks {
 
   /** Returns the admitted nodes of all other sites. */
   linkedNodes(): RemoteNode[] {
-    return [...this.deps.sites.values()].flatMap((site) => [...site.nodes]);
+    return [...this.sites.values()].flatMap((site) => [...site.nodes]);
   }
 
   /** Returns the nodes that are connected but not admitted, each with the reason. */
@@ -110,7 +122,7 @@ export class SiteLinks {
     const linked = new Set(this.linkedNodes().map(({ nodeId }) => nodeId));
     const siteAt = new Map(this.deps.options.seeds.map((seed) => [seed, '']));
     // A node that this node cannot dial is not listed if it is linked by a connection that it has opened itself.
-    for (const { id, nodes } of this.deps.list.others)
+    for (const { id, nodes } of this.list.others)
       for (const [nodeId, { address }] of nodes) if (!linked.has(nodeId)) siteAt.set(address, id);
     return [...siteAt].flatMap(([address, site]) => {
       const why = dialer.troubleWith(address);
@@ -123,13 +135,13 @@ export class SiteLinks {
    * owner in the ring, it has been expelled, or its cluster is merging with another.
    */
   ownEntry(): SiteEntry | null {
-    const { cluster, store, clock, options, list } = this.deps;
+    const { cluster, store, clock, options } = this.deps;
     const { ring, membership, self } = cluster;
     if (!ring.isOwner(self) || membership.isExpelled || membership.clusterMerge.isChanging) return null;
     const { clusterId: id, tokenCluster, tokenKey, origins } = store.identity;
     // `cluster-announce-hostname` is not used here. In another site that name is unknown, or refers to a local node.
     const [address, siteName] = [this.bus.address.bus, options.name];
-    const told = list.get(id)?.nodes.get(self);
+    const told = this.list.get(id)?.nodes.get(self);
     const isTold = told?.address === address && told.siteName === siteName;
     const node = isTold
       ? told
@@ -162,7 +174,7 @@ export class SiteLinks {
   }
 
   sweep(now: number): void {
-    const { cluster, list, sites } = this.deps;
+    const { cluster } = this.deps;
     this.bus.sweep(now);
     // Two sites can compare their keys only while they give them the same slots.
     const isRegrouping = cluster.listChanges.isUnderWay;
@@ -176,14 +188,14 @@ export class SiteLinks {
     this.speakFor(entry?.id ?? null);
     this.resync.updateClaims();
     if (entry === null) return;
-    if (!list.isNew) list.merge([entry]);
+    if (!this.list.isNew) this.list.merge([entry]);
     this.dial();
     if (cluster.readiness.isStarting) return;
     for (const node of [...this.bus.nodes.values()]) {
       this.attend(node, now);
       if (node.site === null) continue;
-      const known = list.get(node.site.id);
-      if (sites.get(node.site.id) !== node.site || isFormerMember(known!, node.nodeId, node.layout))
+      const known = this.list.get(node.site.id);
+      if (this.sites.get(node.site.id) !== node.site || isFormerMember(known!, node.nodeId, node.layout))
         node.link.destroy();
       else this.beat(node, node.site, now);
     }
@@ -202,7 +214,7 @@ export class SiteLinks {
 
   private dial(): void {
     const { bus } = this.bus;
-    const known = this.deps.list.others.flatMap(({ nodes }) => [...nodes.values()].map((node) => node.address));
+    const known = this.list.others.flatMap(({ nodes }) => [...nodes.values()].map((node) => node.address));
     const wanted = new Set([...this.deps.options.seeds, ...known]);
     for (const address of this.dialled) if (!wanted.has(address)) bus.dialer.forget(address);
     for (const address of wanted) if (!this.dialled.has(address)) bus.dialer.want(address);
@@ -236,10 +248,9 @@ export class SiteLinks {
     });
   }
 
-  /** Called when the node's site is in the list and the list is on disk. */
-  onAdmitted(node: RemoteNode, siteId: string): void {
+  private onAdmitted(node: RemoteNode, siteId: string): void {
     if (!node.isLinked || node.site !== null) return;
-    node.site = this.deps.sites.get(siteId) ?? null;
+    node.site = this.sites.get(siteId) ?? null;
     this.nextBeat = 0;
     if (node.isReady) this.activate(node);
   }
@@ -266,11 +277,11 @@ export class SiteLinks {
   }
 
   private reassign(site: RemoteSite): void {
-    const { log, list } = this.deps;
+    const { log } = this.deps;
     const wasReachable = site.isReachable;
     for (const p of site.assignCoordinators()) if (this.resync.coordinates(p)) site.markDirty(p);
     this.nextBeat = 0;
-    const entry = list.get(site.id);
+    const entry = this.list.get(site.id);
     if (entry === undefined || site.isReachable === wasReachable) return;
     if (site.isReachable) log.info({ site: siteNameOf(entry) }, 'another site is reachable');
     else
@@ -288,7 +299,7 @@ export class SiteLinks {
    * are sent again on the next link.
    */
   private sendChanges(node: RemoteNode): void {
-    const { list } = this.deps;
+    const { list } = this;
     // A forgotten site does not say so itself. A new site that has its keys would then look like one that never met it.
     if (list.get(this.deps.store.identity.clusterId)?.isForgotten) {
       node.link.destroy();
@@ -331,7 +342,7 @@ export class SiteLinks {
     node.heardAt = this.deps.clock.monotonic();
     const upTo = r.u53();
     // A node that does not know yet that a site is forgotten does not vouch for the writes that it has from that site.
-    if (node.confirmedList >= this.deps.list.versionOfLastRemoval) node.heardUpTo = upTo;
+    if (node.confirmedList >= this.list.versionOfLastRemoval) node.heardUpTo = upTo;
     node.layout = r.varint();
     if (r.done) return;
     node.reach = r.varint();

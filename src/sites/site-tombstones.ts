@@ -14,13 +14,18 @@ import type { Tombstone } from '../store/tombstones.ts';
 import type { SiteDeps } from './deps.ts';
 import { SITE_TIMEOUT_MS } from './messages.ts';
 import type { RemoteSite } from './remote-site.ts';
+import type { SiteList } from './site-list.ts';
 
 export class SiteTombstones {
   private readonly deps: SiteDeps;
+  private readonly list: SiteList;
+  private readonly sites: ReadonlyMap<string, RemoteSite>;
   private readonly rpc: Rpc;
 
-  constructor(deps: SiteDeps, rpc: Rpc) {
+  constructor(deps: SiteDeps, list: SiteList, sites: ReadonlyMap<string, RemoteSite>, rpc: Rpc) {
     this.deps = deps;
+    this.list = list;
+    this.sites = sites;
     this.rpc = rpc;
     const { tombstoneGc } = deps.cluster.repair;
     rpc.on(ASK_TOMBSTONES, async (_, r, w) => {
@@ -40,7 +45,7 @@ export class SiteTombstones {
       const r = await this.call(node.peer, ASK_TOMBSTONES, p, tombstones);
       return tombstones.map(() => r.u8() === 1);
     };
-    const answers = await Promise.all([...this.deps.sites.values()].map(ask));
+    const answers = await Promise.all([...this.sites.values()].map(ask));
     return tombstones.map((_, i) => answers.every((answer) => answer[i]));
   }
 
@@ -49,7 +54,7 @@ export class SiteTombstones {
    * resync copies its tombstones back here, and the next collection removes them again.
    */
   drop(p: number, tombstones: readonly Tombstone[]): void {
-    for (const { coordinators } of this.deps.sites.values()) {
+    for (const { coordinators } of this.sites.values()) {
       const node = coordinators[p];
       if (node !== null) this.call(node.peer, DROP_TOMBSTONES, p, tombstones).catch(() => {});
     }
@@ -58,16 +63,16 @@ export class SiteTombstones {
   private call(peer: Peer, what: number, p: number, tombstones: readonly Tombstone[]): Promise<ByteReader> {
     const fill = (w: ByteWriter) => {
       w.varint(p);
-      w.u53(this.deps.list.hash);
+      w.u53(this.list.hash);
       writeTombstones(w, tombstones);
     };
     return this.rpc.call(peer, what, fill, SITE_TIMEOUT_MS);
   }
 
   private read(r: ByteReader): { p: number; tombstones: Tombstone[] } {
-    const { store, list } = this.deps;
+    const { store } = this.deps;
     const p = r.varint();
-    if (r.u53() !== list.hash || p >= store.keys.partitions) throw new Error('the lists of sites differ');
+    if (r.u53() !== this.list.hash || p >= store.keys.partitions) throw new Error('the lists of sites differ');
     return { p, tombstones: readTombstones(r, store) };
   }
 }

@@ -41,8 +41,6 @@ export interface SiteStatus {
   readonly lagMs: number;
 }
 
-type GivenDeps = Omit<SiteDeps, 'list' | 'sites'>;
-
 export class Sites implements OtherSites {
   readonly links: SiteLinks | null;
   readonly feed: RecordFeed | null;
@@ -64,18 +62,19 @@ export class Sites implements OtherSites {
   private heardUpTo = 0;
   private readonly deps: SiteDeps;
 
-  static async open(deps: GivenDeps): Promise<Sites> {
+  static async open(deps: SiteDeps): Promise<Sites> {
     return new Sites(deps, await SiteList.load(deps.store.engine));
   }
 
-  private constructor(given: GivenDeps, list: SiteList) {
-    const { cluster, store, options, log } = given;
-    const deps = (this.deps = { ...given, list, sites: this.sites });
+  private constructor(deps: SiteDeps, list: SiteList) {
+    const { cluster, store, options, log } = deps;
+    this.deps = deps;
     this.list = list;
-    const firstMeeting = new FirstMeeting(deps);
-    const links = (this.links = options.seeds.length === 0 ? null : new SiteLinks(deps, firstMeeting));
+    const firstMeeting = new FirstMeeting(deps, list);
+    const links = (this.links =
+      options.seeds.length === 0 ? null : new SiteLinks(deps, list, this.sites, firstMeeting));
     this.feed = links?.sender ?? null;
-    this.tombstones = links && new SiteTombstones(deps, links.bus.rpc);
+    this.tombstones = links && new SiteTombstones(deps, list, this.sites, links.bus.rpc);
     list.follow(store.identity);
     list.start(() => this.onListChange());
     cluster.otherSites = this;
