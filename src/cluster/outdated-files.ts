@@ -139,13 +139,13 @@ export class OutdatedFiles {
       this.demands.clear();
       this.saveBy(0);
     }
-    if (!this.isOutdated(link.nodeId, link.hello.standing?.stamp)) return true;
+    if (!this.isOutdated(link.nodeId, link.hello.standing!.stamp)) return true;
     send(link, this.demands);
     return false;
   }
 
-  /** Returns true if the node's files lack the stamp that is demanded. A node of 0.7.0 has no stamp. */
-  isOutdated(id: string, stamp = Number.POSITIVE_INFINITY): boolean {
+  /** Returns true if the node's files lack the stamp that is demanded. */
+  isOutdated(id: string, stamp: number): boolean {
     return stamp < (this.demands.get(id) ?? 0);
   }
 
@@ -164,7 +164,7 @@ export class OutdatedFiles {
   private onDemands(demands: Map<string, number>, link: Link): void {
     this.learn(demands);
     // If the stamp has risen during the handshake, the peer has refused good files, and a new link mends that.
-    if ((demands.get(this.cluster.self) ?? 0) > link.own.standing!.stamp!) link.destroy();
+    if ((demands.get(this.cluster.self) ?? 0) > link.own.standing!.stamp) link.destroy();
   }
 }
 

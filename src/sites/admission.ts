@@ -52,13 +52,13 @@ interface SiteFacts {
   readonly partitions: number;
   /** The hash of the site's `linearizable-keys`, which affects the slots of keys. */
   readonly groups: number;
-  /** The site's list of sites, the stamp of the node's files, and the stamps that it demands. 0.7.0 sends none. */
+  /** The site's list of sites, the stamp of the node's files, and the stamps that it demands. */
   readonly known: readonly SiteEntry[];
-  readonly stamp?: number;
+  readonly stamp: number;
   readonly demands: Demands;
   /** The internal index of the database for each number that clients `SELECT`. `SWAPDB` changes this mapping. */
   readonly databases: readonly number[];
-  /** The latest change of each definition. `hash` is 0 if it was deleted. A node of 0.7.0 names only libraries. */
+  /** The latest change of each definition. `hash` is 0 if it was deleted. */
   readonly definitions: readonly { name: string; timestamp: number; hash: number }[];
 }
 
@@ -309,13 +309,12 @@ function writeFacts(w: ByteWriter, facts: SiteFacts): void {
 function writeEnd(w: ByteWriter, { groups, known, stamp, demands }: SiteFacts): void {
   w.u53(groups);
   writeEntries(w, known);
-  w.u53(stamp!);
+  w.u53(stamp);
   writeDemands(w, demands);
 }
 
 function readEnd(r: ByteReader) {
-  const [groups, known] = [r.u53(), r.done ? [] : readEntries(r)];
-  return { groups, known, stamp: r.done ? undefined : r.u53(), demands: readDemands(r) };
+  return { groups: r.u53(), known: readEntries(r), stamp: r.u53(), demands: readDemands(r) };
 }
 
 function readFacts(r: ByteReader): Omit<SiteFacts, keyof ReturnType<typeof readEnd>> {

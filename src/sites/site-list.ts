@@ -105,7 +105,7 @@ export function readEntry(r: ByteReader): SiteEntry {
   };
 }
 
-/** Writes entries. Nothing that 0.7.0 must read may follow them, because it stops reading before their origins. */
+/** Writes entries. Their origins and times of removal come last, and a list that 0.7.0 has saved lacks both. */
 export function writeEntries(w: ByteWriter, entries: readonly SiteEntry[]): void {
   writeList(w, entries, (entry) => writeEntry(w, entry));
   for (const { origins } of entries) writeList(w, origins, (id) => w.str(id));

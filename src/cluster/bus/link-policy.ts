@@ -50,11 +50,11 @@ export interface Standing {
   readonly groups: number;
   /**
    * A number that grows whenever a move to another list of groups begins or ends, and is even during a move. It is 0
-   * or missing if the node can't adopt another list (`ListChanges.stage`).
+   * if the node can't adopt another list (`ListChanges.stage`).
    */
-  readonly listStage?: number;
-  /** The stamp of the node's files (`cluster/outdated-files`). A node of 0.7.0 sends none. */
-  readonly stamp?: number;
+  readonly listStage: number;
+  /** The stamp of the node's files (`cluster/outdated-files`). */
+  readonly stamp: number;
 }
 
 const MAX_SEED_HASHES = 4;
@@ -68,8 +68,8 @@ export function encodeStanding(w: ByteWriter, s: Standing): void {
   writeList(w, s.seeds, (hash) => w.u53(hash));
   w.str(s.name.slice(-MAX_MEMBER_FIELD_CHARS));
   w.u53(s.groups);
-  if (s.listStage || s.stamp !== undefined) w.varint(s.listStage ?? 0);
-  if (s.stamp !== undefined) w.u53(s.stamp);
+  w.varint(s.listStage);
+  w.u53(s.stamp);
 }
 
 export function decodeStanding(r: ByteReader): Standing {
@@ -84,8 +84,8 @@ export function decodeStanding(r: ByteReader): Standing {
     seeds: readList(r, () => r.u53(), MAX_SEED_HASHES),
     name: readField(r),
     groups: r.u53(),
-    ...(r.done ? {} : { listStage: r.varint() }),
-    ...(r.done ? {} : { stamp: r.u53() }),
+    listStage: r.varint(),
+    stamp: r.u53(),
   };
 }
 

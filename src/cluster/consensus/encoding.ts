@@ -121,7 +121,7 @@ export function entriesOf(body: Body): readonly Entry[] | null {
   return body.kind === 'promise' ? body.tail.entries : body.kind === 'append' ? body.entries : null;
 }
 
-/** Writes the attachments of entries. They end a message or a save, where a node of 0.7.0 ignores them. */
+/** Writes the attachments of entries. They end a message or a save. */
 export function writeAttachments(w: ByteWriter, entries: readonly Entry[] | null): void {
   entries?.forEach((entry, i) => {
     if (entry.kind !== 'records' || entry.attachment === undefined) return;

@@ -22,8 +22,8 @@ export interface ListReport extends AgreedList {
   readonly layout: number;
   /** Why the sender can't vote now, or null. */
   readonly obstacle: string | null;
-  /** True if the sender's full disk holds up a move that is decided. A node of 0.7.0 does not report that. */
-  readonly isFull?: boolean;
+  /** True if the sender's full disk holds up a move that is decided. */
+  readonly isFull: boolean;
   readonly attempt: { readonly goal: string; readonly members: readonly string[]; readonly step: Step } | null;
   /** The keys that the sender has moved, and those that it holds without being their replica. */
   readonly moved: number;
