@@ -3,6 +3,7 @@
  * what stands in the way of a change, and tells when the work of each step is done on this node.
  */
 
+import { assert } from '../base/assert.ts';
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import { GrammeError } from '../base/errors.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
@@ -51,10 +52,12 @@ const SURVEY_MS = 600_000;
 const writeJson = (w: ByteWriter, value: unknown) => w.str(Buffer.from(JSON.stringify(value)).latin1Slice());
 const readJson = <T>(r: ByteReader): T => JSON.parse(Buffer.from(r.str(), 'latin1').toString());
 
+/** Returns a test of whether the commands that this node has forwarded so far are answered. */
+type ForwardWatch = () => () => boolean;
+
 export class ListPeers implements Members {
   readonly self: string;
-  /** Returns a test of whether the commands that this node has forwarded so far are answered. The server sets it. */
-  watchForwarded: () => () => boolean = () => () => true;
+  private watchForwarded: ForwardWatch | null = null;
   private readonly cluster: ClusterView;
   private readonly deps: ClusterDeps;
 
@@ -73,6 +76,12 @@ export class ListPeers implements Members {
       const { list, surveyors } = readJson<{ list: string; surveyors: string[] }>(r);
       writeJson(w, await this.surveyHere(new KeyGroups(list), surveyors));
     });
+  }
+
+  /** Connects the forwarding of commands, which is built after the cluster. Call it before the cluster starts. */
+  setForwardWatch(watch: ForwardWatch): void {
+    assert(this.watchForwarded === null, 'the watch of forwarded commands is set once');
+    this.watchForwarded = watch;
   }
 
   onLinkUp(peer: Peer): void {
@@ -140,6 +149,7 @@ export class ListPeers implements Members {
   }
 
   drain(): () => boolean {
+    assert(this.watchForwarded !== null, 'forwarded commands are watched before the list of groups changes');
     const { clock } = this.deps;
     const until = clock.monotonic() + DRAIN_MS;
     const [areAnswered, areDone] = [this.watchForwarded(), this.watchQuorumBatches()];

@@ -159,6 +159,8 @@ export class Store {
       groups: options.groups,
       maxSiblings: options.maxSiblings,
       complete: empty,
+      catchUp: (db, partition) => this.replay.catchUp(db, partition),
+      catchUpAll: () => this.replay.catchUpAll(),
     });
     this.keys.isSoleMember = options.sole ?? true;
     this.keys.chainStart = breaks.hidesGaps ? 0 : Math.max(lease, hlcOfMs(clock.now()));

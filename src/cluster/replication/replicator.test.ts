@@ -68,7 +68,7 @@ class World {
         },
       },
     );
-    this.replicator.owner = {
+    this.replicator.setOwner({
       publishEffects: () => {},
       onQuorumBatchDone: (t) => this.told.push(`done ${t.n}`),
       onWaitOver: () => {},
@@ -80,7 +80,7 @@ class World {
         this.told.push(`refused ${t.n}`);
         this.refused.push(refusal);
       },
-    };
+    });
   }
 
   peer(id: string): Peer {

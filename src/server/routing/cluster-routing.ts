@@ -61,17 +61,18 @@ export class ClusterRouting implements Routing, CommandRouting {
     this.forwardReceiver = new ForwardReceiver(runner, cluster, receiverOrder);
     const { pending } = this.forwardSender;
     this.backpressure = new Backpressure(() => this.forwardSender.weight + cluster.groups.undecidedCount);
-    cluster.listPeers.watchForwarded = () => {
+    cluster.listPeers.setForwardWatch(() => {
       const ids = pending.atPeers.values().map(({ id }) => id);
       return () => !ids.some((id) => pending.find(id) !== undefined);
-    };
+    });
     this.groupCommands = new GroupCommands(runner, this.forwardSender, this.forwardReceiver);
     this.commandUndo = new CommandUndo(runner, cluster.fanOut);
     this.rollbacks = new Rollbacks(runner, cluster, operations, this.commandUndo, receiverOrder);
-    cluster.replicator.owner = new ReplicaAcks(runner, cluster, operations, this.rollbacks, (quorumBatch) => {
+    const replicaAcks = new ReplicaAcks(runner, cluster, operations, this.rollbacks, (quorumBatch) => {
       this.commit.onQuorumBatchDone(quorumBatch);
       this.multiKeyLeases.onQuorumBatchDone(quorumBatch);
     });
+    cluster.replicator.setOwner(replicaAcks);
     this.multiKeyLeases = new MultiKeyLeases(runner, cluster);
     this.order = new ConnectionOrder(runner, cluster);
     this.waitForReplicas = new WaitForReplicas(runner, cluster);

@@ -129,8 +129,6 @@ export class Replay {
     this.clock = store.time;
     this.timers = timers;
     this.log = log;
-    this.keys.catchUp = (db, partition) => this.catchUp(db, partition);
-    this.keys.catchUpAll = () => this.catchUpAll();
   }
 
   // ------------------------------------------------------------------ the pass over the journal
@@ -319,7 +317,7 @@ export class Replay {
   // ------------------------------------------------------------------ catching up
 
   /** Moves a partition to the priority queue, and resolves when its records have been applied. */
-  private catchUp(db: Database, partition: number): Promise<void> {
+  catchUp(db: Database, partition: number): Promise<void> {
     const { pendingReplay } = db.shards[partition];
     if (pendingReplay === null) return Promise.resolve();
     return new Promise((resolve, reject) => {

@@ -65,6 +65,10 @@ export interface KeyspaceOptions {
   groups: KeyGroups;
   maxSiblings: number;
   complete: boolean;
+  /** Replays the pending journal records of one partition (`store/disk/replay`). */
+  catchUp: (db: Database, partition: number) => Promise<void>;
+  /** Replays the pending journal records of all partitions. */
+  catchUpAll: () => Promise<void>;
 }
 
 export class Keyspace {
@@ -139,12 +143,8 @@ export class Keyspace {
    * The number of partitions whose journal records have not been replayed since the start. 0 once the replay has ended.
    */
   partitionsToReplay = 0;
-  /**
-   * Replay the pending journal records of one partition (`catchUp`) or of all partitions. `store/disk/replay` sets both
-   * functions.
-   */
-  catchUp: (db: Database, partition: number) => Promise<void> = () => Promise.resolve();
-  catchUpAll: () => Promise<void> = () => Promise.resolve();
+  readonly catchUp: KeyspaceOptions['catchUp'];
+  readonly catchUpAll: KeyspaceOptions['catchUpAll'];
   readonly stats = new KeyStats();
 
   readonly clock: HybridClock;
@@ -164,6 +164,8 @@ export class Keyspace {
     this.clock = options.clock;
     this.time = options.time;
     this.journal = options.journal;
+    this.catchUp = options.catchUp;
+    this.catchUpAll = options.catchUpAll;
     this.maxSiblings = options.maxSiblings;
     this.partitions = options.partitions;
     this.groups = options.groups;
