@@ -54,6 +54,16 @@ interface Holder {
   readonly decided?: number;
 }
 
+/** A group's log, together with its state on disk. */
+interface StoredLog {
+  readonly log: GroupLog;
+  /** The file that `log` was read from, or has already been saved to. */
+  readonly file: LogFile;
+  readonly saveCounts: SaveCounts;
+  /** The id of the cluster that the log belongs to. */
+  readonly clusterId: string;
+}
+
 export class Group implements Surroundings {
   readonly name: string;
   readonly slot: number;
@@ -105,14 +115,10 @@ export class Group implements Surroundings {
   private mustAdvance = false;
   private isStopped = false;
 
-  /** @param file the file that `log` was read from, or has already been saved to */
   constructor(
     deps: GroupDeps,
     { name, slot }: KeyGroup,
-    log: GroupLog,
-    file: LogFile,
-    saveCounts: SaveCounts,
-    clusterId: string,
+    { log, file, saveCounts, clusterId }: StoredLog,
     diskWatch: DiskWatch,
     lostWrites: LostWrites,
   ) {

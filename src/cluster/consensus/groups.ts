@@ -181,9 +181,9 @@ export class Groups {
     const { head, entries } = saved ?? emptySave(randomId());
     // Save a new log before any peer learns its id. Otherwise a crash could lose a log that peers count as a voter.
     if (saved === null) await file.save(clusterId, { head, start: 1, entries });
-    const counts = new SaveCounts(head.disk, randomId(), file.saves, saved === null ? [] : file.foundCounts);
+    const saveCounts = new SaveCounts(head.disk, randomId(), file.saves, saved === null ? [] : file.foundCounts);
     const log = new GroupLog(peers.self, head, entries);
-    return new Group(this.deps, declared, log, file, counts, clusterId, this.diskWatch, this.lostWrites);
+    return new Group(this.deps, declared, { log, file, saveCounts, clusterId }, this.diskWatch, this.lostWrites);
   }
 
   /**
