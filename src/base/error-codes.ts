@@ -5,9 +5,10 @@
  * them only before a write has run. Wherever such an error ends a command that has already changed something, the
  * client must get another code, or the write would count twice.
  *
- * This file also tells Gramme's own errors from those that Redis has too.
+ * An error's class says whether clients repeat it, and whether it is Gramme's own. Its code is read only where the
+ * error exists as text, such as in a reply of another node.
  */
-import { IN_DOUBT, OwnError, ReplyError } from './errors.ts';
+import { IN_DOUBT, OwnError, ReplyError, RetryableError } from './errors.ts';
 
 /** Matches the start of an error that clients repeat, with or without the `-` of RESP. */
 const REPEATED = /^(-?)(?:NOREPLICAS|TRYAGAIN|CLUSTERDOWN|LOADING|READONLY|MASTERDOWN|MOVED) /;
@@ -20,13 +21,18 @@ export function isRepeated(error: string): boolean {
 /** Matches the other codes that Redis never gives in the middle of a script or transaction. */
 const OWN_CODES = /^(?:OOM|MISCONF|IOERR|DATALOSS|CROSSSLOT|BADCONTEXT|TOOMANYSIBLINGS) /;
 
+/** Returns an error of the class that the code calls for. The message has no leading `-`. */
+export function errorFromText(message: string): ReplyError {
+  if (isRepeated(message)) return new RetryableError(message);
+  return OWN_CODES.test(message) ? new OwnError(message) : new ReplyError(message);
+}
+
 /**
  * Returns true if a command has failed for a reason of Gramme's own. Programs rely on Redis to finish a script or
  * transaction that has begun to write, so such an error undoes all of it.
  */
 export function isOwnError(error: unknown): error is ReplyError {
-  if (!(error instanceof ReplyError)) return false;
-  return error instanceof OwnError || isRepeated(error.message) || OWN_CODES.test(error.message);
+  return error instanceof OwnError;
 }
 
 /**

@@ -6,7 +6,7 @@
  * supply the lost data (`cluster/healing`). The state is stored on disk, and ends only when the node has been healed or
  * an operator accepts the loss.
  */
-import { ReplyError } from '../base/errors.ts';
+import { OwnError, type ReplyError } from '../base/errors.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import type { Journal } from './journal/journal.ts';
@@ -115,6 +115,6 @@ export class DataLoss {
 
   private update(): void {
     const refuses = this.isOpen && this.whyAlone !== null;
-    this.refusal = refuses ? new ReplyError(`DATALOSS ${ofThisNode(this.trouble!)}`) : null;
+    this.refusal = refuses ? new OwnError(`DATALOSS ${ofThisNode(this.trouble!)}`) : null;
   }
 }

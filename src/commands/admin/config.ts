@@ -1,5 +1,6 @@
 /** Implements `CONFIG`, which reads and changes the directives of `config/directives` while the server runs. */
 
+import { errorFromText } from '../../base/error-codes.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { CLUSTER_DIRECTIVES, GUARD_DIRECTIVES } from '../../config/cluster-directives.ts';
 import { DEFAULT_USER_SETTING } from '../../services/metadata/setting-entries.ts';
@@ -21,7 +22,7 @@ function set(c: CommandContext): void {
   const changes: [string, string][] = [];
   for (let i = 2; i < argv.argc; i += 2) changes.push([argv.str(i), argv.str(i + 1)]);
   const refused = server.config.set(changes, isLocal(c));
-  if (refused !== null) throw new ReplyError(refused);
+  if (refused !== null) throw errorFromText(refused);
   const names = changes.map(([name]) => server.config.nameOf(name)!);
   const shared = names.filter((name) => CLUSTER_DIRECTIVES.includes(name));
   const isPassword = names.includes('requirepass');

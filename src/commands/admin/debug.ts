@@ -1,5 +1,6 @@
 /** Implements `DEBUG`, which shows the server's internals and injects faults for tests. */
 
+import { errorFromText } from '../../base/error-codes.ts';
 import { NO_SUCH_KEY, ReplyError } from '../../base/errors.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import { digestOf, digestOfValue } from '../../store/digest.ts';
@@ -46,7 +47,7 @@ function debug(c: CommandContext): void {
   } else if (name === 'set-disable-deny-scripts' && argv.argc === 3) {
     server.scripts.mayRunAll = argv.str(2) !== '0';
     out.ok();
-  } else if (name === 'error' && argv.argc === 3) throw new ReplyError(argv.str(2));
+  } else if (name === 'error' && argv.argc === 3) throw errorFromText(argv.str(2));
   else if (name === 'log' && argv.argc === 3) {
     server.log.warn({ message: argv.str(2) }, 'DEBUG LOG');
     out.ok();

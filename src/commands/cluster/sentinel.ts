@@ -7,7 +7,7 @@
  * tools treat any server that answers `SENTINEL` as a Sentinel, and expect no data there.
  */
 
-import { ReplyError } from '../../base/errors.ts';
+import { ReplyError, RetryableError } from '../../base/errors.ts';
 import type { Endpoint } from '../../services/keyspace/endpoints.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -110,7 +110,7 @@ function mayBeOldRuby({ client, argv }: CommandContext): boolean {
 }
 
 /** Ruby's redis-client takes this code for a failed connection, and so tries again if no Sentinel names a master. */
-const MASTER_UNKNOWN = new ReplyError('MASTERDOWN This node knows no master at the moment. Ask another Sentinel');
+const MASTER_UNKNOWN = new RetryableError('MASTERDOWN This node knows no master at the moment. Ask another Sentinel');
 
 /** Replies with the master's address. To Redisson, nil means that the name is wrong, and it asks no other Sentinel. */
 function masterAddress(c: CommandContext): void {

@@ -2,7 +2,7 @@
  * Replies to a command that has changed cluster-wide settings. The reply waits until the change is saved on this node's
  * disk and has been sent to the other nodes.
  */
-import { ReplyError } from '../../base/errors.ts';
+import { errorFromText } from '../../base/error-codes.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { whoIs } from './client-line.ts';
 import type { CommandContext } from './command.ts';
@@ -37,7 +37,7 @@ export function replyShared(
   c.defer(
     shared.then((untold) => {
       const refusal = refusalOf(untold, isGuard, membership.isMember);
-      if (refusal !== null) throw new ReplyError(refusal);
+      if (refusal !== null) throw errorFromText(refusal);
       return reply;
     }),
   );

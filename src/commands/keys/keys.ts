@@ -3,7 +3,7 @@
  * (https://redis.io/docs/latest/commands/?group=generic).
  */
 
-import { DB_RANGE, NO_SUCH_KEY, OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { DB_RANGE, NO_SUCH_KEY, OwnError, ReplyError, RetryableError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { WHOLE_KEYS } from '../../store/keyspace/command-scope.ts';
@@ -235,7 +235,7 @@ function flushThroughLogs(
   if (whole !== argv) throw FLUSH_NOT_ALONE;
   const fed = keys.groups.list.find(groups.isFed);
   if (fed !== undefined)
-    throw new ReplyError(`READONLY another site owns the group ${fed.name}: flush there (site-owner)`);
+    throw new RetryableError(`READONLY another site owns the group ${fed.name}: flush there (site-owner)`);
   return groups.flush(flush);
 }
 

@@ -16,6 +16,7 @@
 
 import RedisParser from 'redis-parser';
 import type { Allowance } from '../../base/budget.ts';
+import { errorFromText } from '../../base/error-codes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { tunable } from '../../base/tunable.ts';
 import { itemsShown } from '../../crdt/collections/field-expiry.ts';
@@ -174,7 +175,7 @@ async function ask(server: Server, db: number, args: readonly string[]): Promise
   let reply: unknown = null;
   const parser = new RedisParser({
     returnReply: (r: unknown) => (reply = r),
-    returnError: ({ message }: Error) => (reply = message.startsWith('WRONGTYPE') ? null : new ReplyError(message)),
+    returnError: ({ message }: Error) => (reply = message.startsWith('WRONGTYPE') ? null : errorFromText(message)),
     returnBuffers: true,
   });
   parser.execute(bytes);

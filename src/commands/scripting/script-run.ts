@@ -6,7 +6,7 @@
  * therefore sees the same random numbers.
  */
 
-import { besideWrites, isRepeated } from '../../base/error-codes.ts';
+import { besideWrites, errorFromText, isRepeated } from '../../base/error-codes.ts';
 import { errorBytes, OwnError, READ_ONLY_DISK, ReplyError, WAITS_TOO_OFTEN } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { MAX_SCRIPT_WAITS, SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
@@ -153,7 +153,7 @@ export class Run implements ScriptHost {
       return this.refuse(command, new (command.spec.group === 'search' ? OwnError : ReplyError)(NOT_ALLOWED));
     const refusal = refusalOf(c, this.rights, command, part, 'script');
     if (refusal?.isFailure) return this.answerItself(command, Buffer.from(`-${refusal.message}\r\n`, 'latin1'));
-    if (refusal !== null) return this.refuse(command, new ReplyError(refusal.message));
+    if (refusal !== null) return this.refuse(command, errorFromText(refusal.message));
     if (this.readOnly && command.mayReplicate) return this.reject(command, READ_ONLY);
     // A script that has written may continue, as in Redis when memory is full. Otherwise a job that the script moves
     // from one key to another could be lost.

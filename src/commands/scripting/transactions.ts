@@ -7,6 +7,8 @@
  *
  * `watch.ts` has the version tokens of watched keys, which EXEC compares once it has exclusive use of all its keys.
  */
+
+import { errorFromText } from '../../base/error-codes.ts';
 import { READ_ONLY_DISK, ReplyError, writesTooMuch } from '../../base/errors.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
@@ -373,7 +375,7 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     since: '6.0.0',
     syntax: 'error',
     handler: (c) => {
-      throw new ReplyError(c.argv.str(1));
+      throw errorFromText(c.argv.str(1));
     },
   },
   {

@@ -13,6 +13,7 @@
  *   have none although neither tombstone collection nor a flush can have removed a later write.
  */
 
+import { errorFromText } from '../../base/error-codes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { addHash, hash52 } from '../../base/hash.ts';
 import { REAP_AGE_MS } from '../../cluster/repair/deps.ts';
@@ -147,7 +148,7 @@ export function watch(c: CommandContext): void {
   }
   c.defer(
     server.ask(Argv.from([MARKS, ...names]), number, 2).then((reply) => {
-      if (reply.latin1Slice(0, 1) === '-') throw new ReplyError(reply.latin1Slice(1, reply.length - 2));
+      if (reply.latin1Slice(0, 1) === '-') throw errorFromText(reply.latin1Slice(1, reply.length - 2));
       for (const [i, mark] of bulksOf(reply).entries()) server.watchedKeys.add(client, number, names[i], mark, null);
       return (out) => out.ok();
     }),

@@ -2,7 +2,7 @@
  * Deletes the keys of an index, for `FT.DROPINDEX ... DD`. A search finds the keys, and other clients may overwrite
  * them before they are deleted. So an internal command deletes each key, after testing it again at its coordinator.
  */
-import { afterSomeSteps, isRepeated } from '../../base/error-codes.ts';
+import { afterSomeSteps, errorFromText, isRepeated } from '../../base/error-codes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { itemsShown } from '../../crdt/collections/field-expiry.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -72,7 +72,7 @@ export async function deleteDocuments(server: Server, db: Database, id: string, 
       for (let at = 0; at < hits.length; at += DELETED_KEYS) {
         const replies = await Promise.all(hits.slice(at, at + DELETED_KEYS).map(remove));
         const failed = replies.find((reply) => reply.startsWith('-'));
-        if (failed !== undefined) throw new ReplyError(failed.slice(1, -2));
+        if (failed !== undefined) throw errorFromText(failed.slice(1, -2));
       }
       if (hits.length < FOUND_KEYS) return mustBeSame();
       after = hits[hits.length - 1].key;
@@ -80,6 +80,6 @@ export async function deleteDocuments(server: Server, db: Database, id: string, 
   } catch (error) {
     if (!(error instanceof ReplyError) || !mayHaveDeleted) throw error;
     const fate = current() === null ? 'another client has dropped the index' : 'the index stays';
-    throw new ReplyError(`${afterSomeSteps(error.message)}; ${fate}, and some of its keys may be deleted`);
+    throw errorFromText(`${afterSomeSteps(error.message)}; ${fate}, and some of its keys may be deleted`);
   }
 }

@@ -6,7 +6,7 @@
  * (`key-walks.ts`). Passes run one at a time. A query waits for the walk, and for a pass that begins after the query
  * has arrived, and so sees all earlier writes.
  */
-import { ReplyError } from '../../base/errors.ts';
+import { type ReplyError, RetryableError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { Timer, Timers } from '../../ports/clock.ts';
 import type { Database } from '../../store/keyspace/database.ts';
@@ -31,7 +31,7 @@ const MAX_NOTED_KEYS = 2_000_000;
 const CLOCK_SLACK_MS = 1000;
 
 /** A query that gets this error retries, and then uses the indexer that has replaced this one. */
-export const BUILDING = new ReplyError('TRYAGAIN the index is being built');
+export const BUILDING = new RetryableError('TRYAGAIN the index is being built');
 
 /** The sums over all indexers of a node. Each indexer keeps its own part of them up to date. */
 export class IndexTotals {

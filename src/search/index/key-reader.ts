@@ -4,7 +4,7 @@
  */
 
 import { PIECE_KEYS, type Task } from '../../background/task.ts';
-import { keyTooLarge, ReplyError } from '../../base/errors.ts';
+import { keyTooLarge, RetryableError } from '../../base/errors.ts';
 import type { UncommittedWrites } from '../../cluster/replication/uncommitted.ts';
 import { itemsShown } from '../../crdt/collections/field-expiry.ts';
 import { DOCUMENT } from '../../crdt/core/kinds.ts';
@@ -19,7 +19,7 @@ import type { LiveKey } from './doc.ts';
 
 /** Most consecutive rounds in which none of the keys can be read. */
 const MAX_VAIN_ROUNDS = 16;
-export const RESTLESS = new ReplyError('TRYAGAIN the keys of the index change faster than they can be read');
+export const RESTLESS = new RetryableError('TRYAGAIN the keys of the index change faster than they can be read');
 
 export type Pace = Pick<Task, 'mustYield' | 'turn'>;
 

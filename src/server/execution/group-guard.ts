@@ -6,7 +6,7 @@
  * A node without peers has no replicated log. It acknowledges a write to a group when its journal has the write on
  * disk.
  */
-import { NO_GROUP_COORDINATOR, ReplyError } from '../../base/errors.ts';
+import { NO_GROUP_COORDINATOR, OwnError, ReplyError } from '../../base/errors.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { isFlush } from '../../commands/scripting/rehearsal.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -74,7 +74,7 @@ function membershipOf(key: string, group: KeyGroup | null): string {
 }
 
 function mixedGroups(first: string, second: string): ReplyError {
-  return new ReplyError(
+  return new OwnError(
     `CROSSSLOT the command mixes keys of a group with other keys: ${first}, and ${second}. Split the command, or put both keys in one group (linearizable-keys); nothing was changed`,
   );
 }

@@ -5,8 +5,8 @@
  * As in Redis, the other commands still take effect if one fails with an error such as `WRONGTYPE`. An error that only
  * Gramme gives undoes them all (`abortOn`), because no program that was written for Redis expects it.
  */
-import { besideWrites, isOwnError, isRepeated } from '../../base/error-codes.ts';
-import { ReplyError } from '../../base/errors.ts';
+import { besideWrites, isOwnError } from '../../base/error-codes.ts';
+import { ReplyError, RetryableError } from '../../base/errors.ts';
 import { Abort, type CommandContext, type Part, RunAgain } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { areAllAtHand } from '../../commands/keys/listed-keys.ts';
@@ -183,7 +183,7 @@ export class NestedCommands {
 
   /** Returns the error of a queued command, with a code that no client repeats if the other commands may write. */
   private errorOf(part: Argv, transaction: Parts, error: unknown): unknown {
-    if (!(error instanceof ReplyError) || !isRepeated(error.message)) return error;
+    if (!(error instanceof RetryableError)) return error;
     return this.othersWrite(part, transaction) ? new ReplyError(besideWrites(error.message)) : error;
   }
 

@@ -5,7 +5,7 @@
  * reply has no bytes in the tick's output that could be patched. So it is a promise, which resolves when the write is
  * committed (`confirm`) or when another reply takes its place (`replace`).
  */
-import { ReplyError } from '../../base/errors.ts';
+import { errorFromText } from '../../base/error-codes.ts';
 import type { ReplyPlaceholder } from '../../session/client.ts';
 import type { InternalClients } from '../execution/internal-client.ts';
 import type { Output } from '../execution/output.ts';
@@ -39,7 +39,7 @@ export class LateReply {
       const bytes = Buffer.from(buf.subarray(start, end));
       this.settle((out) => {
         // An error reply is thrown rather than written, so that the error statistics of INFO count it.
-        if (bytes[0] === ERROR_BYTE) throw new ReplyError(bytes.latin1Slice(1, bytes.length - 2));
+        if (bytes[0] === ERROR_BYTE) throw errorFromText(bytes.latin1Slice(1, bytes.length - 2));
         out.rawBytes(bytes);
       });
     };

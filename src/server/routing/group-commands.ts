@@ -15,6 +15,7 @@ import {
   keysTooLarge,
   MAY_HAVE_RUN,
   NO_GROUP_COORDINATOR,
+  OwnError,
   READ_ONLY_DISK,
   REPLY_OVERTAKEN,
   ReplyError,
@@ -39,7 +40,7 @@ import type { ForwardSender } from '../forwarding/sender.ts';
 /** The size limit for the writes of one command, which form one entry of the log, in bytes. */
 export const MAX_ENTRY_BYTES = 128 * 1024 * 1024;
 const UNCONFIRMED = errorBytes(NO_GROUP_COORDINATOR);
-const UNREADABLE = new ReplyError('IOERR the key could not be read from disk; see the server log');
+const UNREADABLE = new OwnError('IOERR the key could not be read from disk; see the server log');
 const NOTHING_PUBLISHED: readonly Published[] = [];
 
 export class GroupCommands {

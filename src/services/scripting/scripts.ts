@@ -8,6 +8,7 @@
  * longer paused.
  */
 import { hash } from 'node:crypto';
+import { errorFromText } from '../../base/error-codes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
 import { ASK_KILL } from '../../cluster/bus/rpc.ts';
@@ -193,7 +194,7 @@ export class Scripts {
       const r = await this.cluster!.rpc.call(peer, ASK_KILL, (w) => w.u8(Number(isFunction)), timeoutMs);
       if (r.done) return;
       const why = r.str();
-      if (why !== NOT_BUSY.message) refusal = new ReplyError(why);
+      if (why !== NOT_BUSY.message) refusal = errorFromText(why);
       throw refusal;
     });
     await Promise.any(asked).catch(() => Promise.reject(refusal));

@@ -4,7 +4,7 @@
  */
 import { CATCHING_UP } from '../../background/task.ts';
 import { Budget } from '../../base/budget.ts';
-import { ReplyError } from '../../base/errors.ts';
+import { OwnError } from '../../base/errors.ts';
 import type { UncommittedWrites } from '../../cluster/replication/uncommitted.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Host } from '../../ports/host.ts';
@@ -34,8 +34,8 @@ const CHECK_BYTES = 256 * 1024;
 const REBUILD_MS = 60_000;
 /** With this many keys waiting to be indexed, the indexing task reports a full backlog to the scheduler. */
 const FULL_BACKLOG_KEYS = 100_000;
-const NO_ROOM = new ReplyError('OOM the index does not fit into the memory of a node: index fewer keys or fields');
-const NO_ROOM_FOR_DEFINITIONS = new ReplyError(
+const NO_ROOM = new OwnError('OOM the index does not fit into the memory of a node: index fewer keys or fields');
+const NO_ROOM_FOR_DEFINITIONS = new OwnError(
   'OOM the definitions of indexes and aliases exceed their memory: drop some of them',
 );
 

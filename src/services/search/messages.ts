@@ -1,5 +1,6 @@
 /** The request and response by which one node searches another node's share of an index. */
 import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
+import { errorFromText } from '../../base/error-codes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { sumOf } from '../../base/lists.ts';
 import { bytesOf, isList, Matches, NIL, type Scalar, type Value } from '../../search/core/values.ts';
@@ -122,7 +123,7 @@ export function writeOutcome(w: ByteWriter, outcome: Outcome): void {
 }
 
 export function readOutcome(r: ByteReader): Outcome {
-  if (r.u8() === FAILED) return new ReplyError(r.str());
+  if (r.u8() === FAILED) return errorFromText(r.str());
   const [total, failures] = [r.varint(), r.varint()];
   const parts = readValue(r) as Value[];
   const hits: Hit[] = [];

@@ -6,7 +6,7 @@
 
 import { withAllowance } from '../../base/budget.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { EXPELLED, longReply, ReplyError } from '../../base/errors.ts';
+import { EXPELLED, longReply, ReplyError, RetryableError } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_SEARCH } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -51,7 +51,7 @@ const ANSWER_MS = 3000;
 /** The pause before a query is retried, and the interval at which a queried peer's health is checked, in ms. */
 const REST_MS = 50;
 
-const INCOMPLETE = new ReplyError(
+const INCOMPLETE = new RetryableError(
   'TRYAGAIN nodes are unreachable or catching up, so the search might not find all keys',
 );
 

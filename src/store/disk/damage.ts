@@ -6,7 +6,7 @@
  * fails with `IOERR`.
  */
 
-import { ReplyError } from '../../base/errors.ts';
+import { OwnError, type ReplyError } from '../../base/errors.ts';
 import { getOrAdd } from '../../base/lists.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { DueRow } from '../../ports/engine.ts';
@@ -42,7 +42,7 @@ function restoredName({ pos, key }: DueRow, groups: KeyGroups): string {
   return key;
 }
 
-export class DamagedKeyError extends ReplyError {
+export class DamagedKeyError extends OwnError {
   /** The key's location if no other node has a copy, in which case a client may overwrite the key. Otherwise null. */
   readonly lost: KeyPlace | null;
 
@@ -118,7 +118,7 @@ export class Damage {
 
   /** The error for a command that needs a reliable lookup in a damaged `data.db`, or null if the file is sound. */
   get fileError(): ReplyError | null {
-    return this.fileDamage === null ? null : new ReplyError(`IOERR ${this.fileDamage}`);
+    return this.fileDamage === null ? null : new OwnError(`IOERR ${this.fileDamage}`);
   }
 
   /** A description of the damage for operators, or null if there is none. */
