@@ -101,7 +101,7 @@ export class SiteBus {
     messages.on(m.EXCHANGE, (peer, r) => this.exchange.onExchange(peer, r));
     messages.onAsync(m.FETCH, (peer, r) => fetcher.onFetch(peer, r));
     messages.on(m.FETCHED, (peer, r) => fetcher.onFetched(peer, r));
-    messages.onAsync(m.STATES, (peer, r) => stateTransfer.onStates(peer, r.buf, r.pos, r.end));
+    messages.onAsync(m.STATES, (peer, r) => stateTransfer.receiver.onStates(peer, r.buf, r.pos, r.end));
     messages.on(m.STAMPS, (_, r) => cluster.outdatedFiles.learn(readDemands(r)));
     messages.on(m.STATES_TAKEN, (peer, r) => stateTransfer.onStatesTaken(peer, r));
     bus.start({

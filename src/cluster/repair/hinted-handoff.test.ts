@@ -354,7 +354,7 @@ test('the owner acknowledges a key after its fsync, and the hint stays until the
     send: (kind: number, buf: Buffer, start: number, end: number) => {
       assert.equal(kind, STATES);
       const bytes = Buffer.from(buf.subarray(start, end));
-      void owner.onStates(toSender, bytes, 0, bytes.length);
+      void owner.receiver.onStates(toSender, bytes, 0, bytes.length);
       return true;
     },
   });

@@ -119,7 +119,7 @@ export function buildReplication(deps: Deps) {
   messages.onInPlace(ACK, (peer, buf, start, end) => replicator.onAck(peer, new ByteReader(buf, start, end)));
   messages.onAsync(FETCH, (peer, r) => fetcher.onFetch(peer, r));
   messages.on(FETCHED, (peer, r) => fetcher.onFetched(peer, r));
-  messages.onAsync(STATES, (peer, { buf }) => stateTransfer.onStates(peer, buf, 0, buf.length));
+  messages.onAsync(STATES, (peer, { buf }) => stateTransfer.receiver.onStates(peer, buf, 0, buf.length));
   messages.on(STATES_TAKEN, (peer, r) => stateTransfer.onStatesTaken(peer, r));
   messages.on(LEADS, () => singleCoordinator.onLeads());
 

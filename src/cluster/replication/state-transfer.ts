@@ -1,6 +1,6 @@
 /**
- * Sends the state of keys to other replicas, and merges the states that arrive. Read repair, hinted handoff, the
- * transfer of partitions and anti-entropy all use this path.
+ * Sends the state of keys to other replicas, where `state-receiver` merges it. Read repair, hinted handoff, the
+ * transfer of partitions and anti-entropy all use this path. `state-frame` has the format of the messages.
  *
  * The queue for a peer holds key names and not values, so a key is sent as it is when its turn comes. The receiver
  * merges the state and acknowledges it, on request only after an fsync. A sender drops a hint or its own copy only
@@ -12,44 +12,43 @@
  *
  * Invariant: a key is in flight to a peer at most once. Further requests for the key are combined and wait for the
  * acknowledgement or a timeout, so a slow peer does not get more work by being slow.
- *
- *     STATES        u53 id, u8 flags; for each key: u8 form, u8 db, string key, and its state, hash, events or part
- *     STATES_TAKEN  u53 id, u8 status; for each offered key that differs: varint its index in the frame, context
  */
 import type { Task } from '../../background/task.ts';
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { getOrAdd, sumOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
-import { decodeState, encodeState } from '../../crdt/state/encoding.ts';
+import { encodeState } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
-import { firstBatch, headOf, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
-import { decodeSimple, encodeObject } from '../../store/disk/rows.ts';
+import { firstBatch, withoutLeaves } from '../../store/disk/batch-loads.ts';
+import { encodeObject } from '../../store/disk/rows.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import { StoredKey } from '../../store/memory/stored-key.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { MessageWriter, PART_BYTES, transferMs } from '../bus/fragments.ts';
-import { STATES, STATES_TAKEN } from '../bus/messages.ts';
+import { STATES } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
-import {
-  applyPart,
-  decodePart,
-  encodePart,
-  type Outline,
-  OVERLOAD_MS,
-  outlineOf,
-  type Part,
-  partsFor,
-  partsOfState,
-} from './collection-parts.ts';
+import { encodePart, type Outline, outlineOf, type Part, partsFor } from './collection-parts.ts';
 import { whenDecided } from './committed-state.ts';
-import { applyAhead, bytesOf, type Delta, deltaSince, isLarge, loadForMerge, wholeDelta } from './delta.ts';
-import { freesRoom } from './full-replica.ts';
+import { bytesOf, type Delta, deltaSince, isLarge, wholeDelta } from './delta.ts';
+import {
+  DURABLE,
+  EVENTS,
+  ID_BYTES,
+  IN_BACKGROUND,
+  isInner,
+  JOINED,
+  OFFER,
+  PART,
+  REPLACE,
+  TAKEN,
+} from './state-frame.ts';
+import { StateReceiver, type StateReceiverDeps } from './state-receiver.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
 /**
@@ -66,24 +65,6 @@ const DECIDING_BYTES = tunable('state-deciding-bytes', 16 * 1024 * 1024, 64);
 const RETRY_MS = 5000;
 /** The shortest interval between two equal warnings, in ms. A transfer that fails is retried much sooner. */
 const QUIET_MS = 60_000;
-
-/** The flags of a frame. DURABLE requests an fsync before the response. IN_BACKGROUND means that no client waits. */
-const DURABLE = 1;
-const IN_BACKGROUND = 2;
-/** The size of a frame's id, which is also the offset of its flags. */
-const ID_BYTES = 7;
-/**
- * The forms in which a key is sent: a state to merge (JOINED), a state that replaces a damaged copy (REPLACE), only the
- * hash of its context (OFFER), the events that the receiver has missed (EVENTS), or one part of a collection (PART).
- */
-const JOINED = 0;
-const REPLACE = 2;
-const OFFER = 4;
-const EVENTS = 8;
-const PART = 12;
-
-/** The status in a response that means that the frame was applied. */
-const TAKEN = 1;
 
 interface KeyToSend {
   readonly name: string;
@@ -102,17 +83,6 @@ interface KeyToSend {
   outline: Outline | null;
   /** The parts that are left. Null until the first is made. */
   parts: AsyncGenerator<Part<Buffer>> | null;
-}
-
-/** One key of a received frame. */
-interface Item {
-  place: KeyPlace;
-  replace: boolean;
-  /** The offsets at which the key's encoded state begins and ends in the frame. */
-  start: number;
-  end: number;
-  /** The decoded state, missed events or context hash. A simple register, the usual case, is decoded as a StoredKey. */
-  what: StoredKey | KeyState | MissedEvents | Part | number;
 }
 
 interface Frame {
@@ -165,23 +135,17 @@ function finish(queue: Queue, want: KeyToSend, ok: boolean): void {
   want.done?.(ok);
 }
 
-interface StateTransferDeps {
-  store: Store;
+interface StateTransferDeps extends StateReceiverDeps {
   clock: Clock;
   log: Log;
   uncommitted: UncommittedWrites;
-  /** Called with each key that a received state has changed. A returned promise delays the response to the sender. */
-  onNewerState?: (place: KeyPlace) => Promise<unknown> | undefined;
 }
 
 export class StateTransfer {
+  readonly receiver: StateReceiver;
   private readonly queues = new Map<Peer, Queue>();
   /** The frames that have timed out but may still arrive, by id, each with its receiver. */
   private readonly abandonedFrames = new Map<number, Peer>();
-  /** For each peer, the promise of the last received frame that is being applied in slices or is queued behind one. */
-  private readonly reading = new Map<Peer, Promise<void>>();
-  /** The promise of the last huge frame from any peer. Such frames are applied one at a time, to save memory. */
-  private lastHuge: Promise<void> | null = null;
   private lastId = 0;
   private readonly deps: StateTransferDeps;
   private readonly store: Store;
@@ -189,7 +153,7 @@ export class StateTransfer {
   private stalledUntil = 0;
   /** For each warning, the earliest time at which it is logged again. */
   private readonly quietUntil = new Map<string, number>();
-  stats = { sent: 0, received: 0 };
+  private sent = 0;
   private readonly retryMs: number;
 
   constructor(deps: StateTransferDeps, retryMs = RETRY_MS) {
@@ -197,13 +161,19 @@ export class StateTransfer {
     this.retryMs = retryMs;
     this.store = deps.store;
     this.keys = deps.store.keys;
+    this.receiver = new StateReceiver(deps, (error, what) => this.warn(error, what));
+  }
+
+  /** The numbers of keys that have been sent and received. */
+  get stats(): { sent: number; received: number } {
+    return { sent: this.sent, received: this.receiver.received };
   }
 
   /**
    * The amount of unfinished work: keys queued or in flight, timed-out frames, and peers whose frames are being read.
    */
   get outstanding(): number {
-    let n = this.abandonedFrames.size + this.reading.size;
+    let n = this.abandonedFrames.size + this.receiver.outstanding;
     for (const queue of this.queues.values()) n += queue.waitingKeys.size + queue.inFlight.size;
     return n;
   }
@@ -435,7 +405,7 @@ export class StateTransfer {
   }
 
   private sendFrame(peer: Peer, queue: Queue, id: number, wants: KeyToSend[], message: MessageWriter): void {
-    this.stats.sent += wants.length;
+    this.sent += wants.length;
     queue.frames.set(id, { wants, bytes: message.size, sentAt: this.deps.clock.monotonic() });
     for (const want of wants) want.lacking = null;
     for (const { place } of wants) peer.noteKey(place.slot);
@@ -473,155 +443,6 @@ export class StateTransfer {
     }
   }
 
-  // ------------------------------------------------------------------ receiving states
-
-  async onStates(peer: Peer, buf: Buffer, start: number, end: number): Promise<void> {
-    // A frame waits behind any frame that is applied in slices, because a response also covers all earlier frames.
-    const before = this.reading.get(peer);
-    const isSliced = end - start > PART_BYTES || (buf[start + ID_BYTES] & IN_BACKGROUND) !== 0;
-    if (before === undefined && !isSliced) return this.applyFrame(peer, buf, start, end);
-    const isHuge = end - start > this.keys.accounts.hugeBytes;
-    const turn = Promise.allSettled([before, isHuge && this.lastHuge]);
-    // The reservation makes other keys leave the memory before a huge frame is decoded.
-    const makeRoom = () =>
-      this.keys.accounts.whileReserving(end - start, () => this.store.whenNotOverloaded(OVERLOAD_MS));
-    const all = (isSliced ? turn.then(makeRoom) : turn).then(() => this.applyFrame(peer, buf, start, end));
-    if (isHuge) this.lastHuge = all;
-    this.reading.set(peer, all);
-    try {
-      await all;
-    } finally {
-      if (this.reading.get(peer) === all) this.reading.delete(peer);
-    }
-  }
-
-  private async applyFrame(peer: Peer, buf: Buffer, start: number, end: number): Promise<void> {
-    const r = new ByteReader(buf, start, end);
-    const id = r.u53();
-    const flags = r.u8();
-    const items: (Item | null)[] = [];
-    const task = flags & IN_BACKGROUND ? this.store.scheduler.tasks.transfers : null;
-    while (!r.done) {
-      if (task?.mustYield()) await task.turn();
-      if (end - r.pos > PART_BYTES && (buf[r.pos] & (OFFER | EVENTS)) === 0) {
-        const next = new ByteReader(buf, r.pos + 2);
-        next.str();
-        await this.store.slicer.readAhead(buf, next.pos);
-      }
-      items.push(this.read(r));
-    }
-    const cold = items.flatMap((x) => (x === null || this.keys.isAtHand(x.place) ? [] : x.place));
-    const { journal } = this.store;
-    const isFull = journal.failure !== null;
-    let ok =
-      journal.acceptsRemovals &&
-      this.store.damage.fileDamage === null &&
-      !cold.some(({ key }) => this.keys.lock.has(key));
-    let hasRefused = false;
-    const w = new ByteWriter(64);
-    w.u53(id);
-    w.u8(TAKEN);
-    const passedOn: Promise<unknown>[] = [];
-    try {
-      for (const [i, item] of items.entries()) {
-        if (!ok) break;
-        if (item === null) continue;
-        if (task?.mustYield()) await task.turn();
-        const { place, what } = item;
-        while (!this.keys.isAtHand(place)) {
-          const rest = cold.slice(cold.indexOf(place) + 1).filter((x) => !this.keys.isAtHand(x));
-          await this.store.keyCache.load(await firstBatch(this.store, [place, ...rest]));
-        }
-        if (isFull && !this.takesDespiteFullDisk(item)) {
-          hasRefused = true;
-          continue;
-        }
-        if (what instanceof MissedEvents) await applyAhead(this.store, place, what);
-        if (typeof what === 'number') {
-          const o = headOf(this.keys, place);
-          if ((o?.contextHash() ?? 0) === what) continue;
-          w.varint(i);
-          (o?.context() ?? new Context()).encode(w);
-          continue;
-        }
-        let parts = 'unseen' in what ? [what] : null;
-        const partial = what instanceof MissedEvents || parts !== null ? null : this.keys.partialKeys.at(place);
-        if (partial !== null) {
-          const theirs = what instanceof KeyState ? what.context : (what as StoredKey).context();
-          // A fallback node sends the few writes that it has taken, which have usually arrived by another way.
-          if (!item.replace && partial.changes === null && partial.context().covers(theirs)) continue;
-          if (!item.replace && isOversized(this.keys, place) && !theirs.covers(partial.context()))
-            parts = partsOfState(what instanceof StoredKey ? what.toState() : (what as KeyState), partial.context());
-          else await loadForMerge(this.store, place, theirs);
-        }
-        for (const part of parts ?? []) await applyPart(this.store, place, part);
-        this.stats.received++;
-        peer.noteKey(place.slot);
-        const hasChanged = parts === null ? this.apply(item, buf) : !isInner(parts.at(-1)!);
-        const passed = hasChanged ? this.deps.onNewerState?.(place) : undefined;
-        if (passed !== undefined) passedOn.push(passed);
-      }
-      if (passedOn.length > 0) await Promise.all(passedOn);
-      if (flags & DURABLE && ok && !hasRefused) {
-        await this.store.journal.flush();
-        await this.store.journal.sync(true);
-      }
-    } catch (error) {
-      ok = false;
-      this.warn(error, 'keys from another replica could not be merged or stored, and are not acknowledged');
-    }
-    if (!ok) w.pos = ID_BYTES + 1;
-    // The contexts of offered keys are sent even if another key was refused, so that those keys can still follow.
-    if (!ok || hasRefused) w.buf[ID_BYTES] = 0;
-    peer.link?.send(STATES_TAKEN, w.buf, 0, w.pos);
-  }
-
-  /** Returns true for a key that gives room back to a full disk, and for the offer of one that may do so. */
-  private takesDespiteFullDisk({ place, what, replace, start, end }: Item): boolean {
-    const own = headOf(this.keys, place);
-    if (typeof what === 'number') return isLarge(own);
-    return !replace && !('unseen' in what) && freesRoom(this.store.journal, own, what, end - start);
-  }
-
-  /** Decodes one key of a frame. Returns null if the key's database does not exist on this node. */
-  private read(r: ByteReader): Item | null {
-    const form = r.u8();
-    const db = this.keys.databases[r.u8()];
-    const key = r.str();
-    const start = r.pos;
-    const replace = form === REPLACE;
-    const item = (what: Item['what']): Item | null =>
-      db === undefined ? null : { place: withoutLeaves(this.store.placeOf(db, key)), replace, start, end: r.pos, what };
-    if (form === OFFER) return item(r.u53());
-    if (form === EVENTS) return item(MissedEvents.decode(r));
-    if (form === PART) return item(decodePart(r));
-    if (db === undefined) return item(decodeState(r));
-    const simple = new StoredKey(key, this.store.keys.groups.slotOf(key), db.index);
-    if (!replace && decodeSimple(simple, r)) return item(simple);
-    r.pos = start;
-    return item(decodeState(r));
-  }
-
-  /** Merges a received key into the copy in memory, or replaces a damaged copy. Returns true if the copy changed. */
-  private apply({ place, replace, start, end, what }: Item, buf: Buffer): boolean {
-    const { db, key, slot } = place;
-    const { remoteEvents } = this.keys;
-    if (what instanceof MissedEvents) {
-      remoteEvents.catchUp(db, key, slot, what);
-      return what.hasNewerState;
-    }
-    if (what instanceof StoredKey)
-      return (
-        remoteEvents.joinSimple(db, what, buf, start, end) ??
-        remoteEvents.joinState(db, key, slot, what.toState(), true)
-      );
-    const state = what as KeyState;
-    if (!replace || this.keys.objectOf(db, key, slot)?.contextHash() !== state.context.hash())
-      return remoteEvents.joinState(db, key, slot, state, buf.subarray(start, end));
-    remoteEvents.replaceState(db, key, slot, state);
-    return true;
-  }
-
   onStatesTaken(peer: Peer, r: ByteReader): void {
     const id = r.u53();
     const ok = r.u8() === TAKEN;
@@ -646,11 +467,6 @@ export class StateTransfer {
 
 function isLong(state: KeyState): boolean {
   return AHEAD_ITEMS.isExceededBy(state.count) || state.bytes > PART_BYTES;
-}
-
-/** Returns true for a part that others follow. */
-function isInner(lacking: Delta | Part<unknown> | null): boolean {
-  return lacking !== null && 'unseen' in lacking && !('upTo' in lacking && lacking.upTo >= lacking.unseen.highest());
 }
 
 function writeName(w: ByteWriter, { place }: KeyToSend, form: number): void {

@@ -125,10 +125,10 @@ test('a replica that has missed huge copies applies one at a time, whichever nod
     const { store, routing } = late.server!;
     store.keys.accounts.hugeBytes = VALUE_BYTES / 2;
     store.slicer['pause'] = () => s.time.sleep(20);
-    const transfer = routing!.cluster.stateTransfer;
-    const applyFrame = transfer['applyFrame'].bind(transfer);
+    const { receiver } = routing!.cluster.stateTransfer;
+    const applyFrame = receiver['applyFrame'].bind(receiver);
     const huge = { senders: new Set(), running: 0, most: 0 };
-    t.mock.method(transfer, 'applyFrame' as never, async (...frame: Parameters<typeof applyFrame>) => {
+    t.mock.method(receiver, 'applyFrame' as never, async (...frame: Parameters<typeof applyFrame>) => {
       const [peer, , start, end] = frame;
       if (end - start < VALUE_BYTES) return applyFrame(...frame);
       huge.senders.add(peer);
