@@ -246,7 +246,7 @@ export class Store {
       // If the disk is too full, the moving keys stay locked, and `ListChanges` tries again and logs the cause.
       await store.regroupAtStart(groups).catch(() => {});
     }
-    store.replay.lastActor = actorOf(lastActor);
+    store.replay.applier.lastActor = actorOf(lastActor);
     if (!options.isSalvage && !SCRUB_FIRST_BYTES.isExceededBy((await engine.size()).data)) await store.scrub.runPass();
     await store.loss.open();
     if (options.memory !== undefined) store.setMemoryLimit(options.memory.keys, options.memory.objects);

@@ -16,32 +16,27 @@
 
 import { ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
-import { bisect, pushAll } from '../../base/lists.ts';
+import { pushAll } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { HybridClock } from '../../causality/clock.ts';
-import type { KeyEvent } from '../../crdt/core/event.ts';
-import { NONE } from '../../crdt/core/kinds.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
-import type { Engine, JournalPosition, KeyRow } from '../../ports/engine.ts';
+import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { POSITIONS, positionOf } from '../../ring/position.ts';
-import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
+import { CompactRecord, type JournalRecord, readRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { firstAt } from '../memory/key-order.ts';
 import type { PendingReplay, Shard } from '../memory/shard.ts';
 import { ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';
-import { replayErasure } from '../write/erase.ts';
-import { replayCompact } from '../write/replica-check.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import { BATCH_BYTES } from './batch-loads.ts';
 import type { StoreParts } from './checkpointer.ts';
 import { type Damage, isMisplaced } from './damage.ts';
 import type { KeyCache } from './key-cache.ts';
+import { NO_POSITION, ReplayApplier, type RowPlaces } from './replay-applier.ts';
+import { keyAt, ReplayBlocks } from './replay-blocks.ts';
 import { readForReplay } from './replay-rows.ts';
-import { isInPackedRow, replayOntoUnmarked } from './unmarked-rows.ts';
 
-/** Small batches are copied into shared blocks of this many bytes, so that there are fewer buffers. */
-const BLOCK_BYTES = tunable('replay-block-bytes', 1024 * 1024, 128);
 /** After this many ms of replay, clients get a turn. */
 const SLICE_MS = 4;
 /** The wait in ms before the replay of a partition is tried again after a failure. */
@@ -57,10 +52,6 @@ interface ReplayWaiter {
   resolve: () => void;
   reject: (error: unknown) => void;
 }
-
-/** Maps each key with a row to the offset in `Replay.blocks` from which its records apply, or to `NO_POSITION`. */
-type RowPlaces = ReadonlyMap<string, number>;
-const NO_POSITION = -1;
 
 /** The records of a partition's keys from `PendingReplay.replayedBelow` up to the ring position `end`. */
 interface Piece {
@@ -81,20 +72,9 @@ export class Replay {
   batches = 0;
   events = 0;
   ms = 0;
-  /** The node's actor before this start. It differs from the current actor after a restore. */
-  lastActor = 0;
+  readonly applier: ReplayApplier;
 
-  /**
-   * The journal's bytes, and the offset at which each block starts. A record's *place* is its offset across all blocks.
-   */
-  private blocks: Buffer[] = [];
-  private starts: number[] = [];
-  private size = 0;
-  /** The batches in order, each with the offsets in `blocks` at which it begins and ends. */
-  private spans: { seq: number; start: number; end: number }[] = [];
-  /** The block into which small batches are copied, and the number of its bytes in use. */
-  private openBlock: Buffer | null = null;
-  private openBlockUsed = 0;
+  private readonly blocks = new ReplayBlocks();
 
   /** The offset of each record and the index of its partition, until `assignToPartitions` groups the records. */
   private places: Float64Array = NO_PLACES;
@@ -129,6 +109,7 @@ export class Replay {
     this.clock = store.time;
     this.timers = timers;
     this.log = log;
+    this.applier = new ReplayApplier(store.keys, store.damage, this.blocks);
   }
 
   // ------------------------------------------------------------------ the pass over the journal
@@ -139,10 +120,8 @@ export class Replay {
    */
   async addBatch(seq: number, bytes: Buffer, swaps: boolean): Promise<void> {
     this.batches++;
-    const block = this.storeBatch(bytes);
-    const start = this.starts[this.starts.length - 1];
-    const end = block.end;
-    this.spans.push({ seq, start: start + block.from, end: start + end });
+    const block = this.blocks.add(seq, bytes);
+    const { start, end } = block;
     try {
       for (let at = this.addCompact(block.buf, block.from, end, start); at < end; ) {
         await this.addOther(block.buf, at, start + at, swaps);
@@ -199,30 +178,6 @@ export class Replay {
     if (db === undefined)
       throw new GrammeError('CONFIG', `the journal has keys in database ${index}; raise 'databases'`);
     return db;
-  }
-
-  /** Keeps a batch's bytes until its records have been applied. */
-  private storeBatch(bytes: Buffer): { buf: Buffer; from: number; end: number } {
-    if (bytes.length > BLOCK_BYTES.value / 2) {
-      this.openBlock = null;
-      this.addBlock(bytes, bytes.length);
-      return { buf: bytes, from: 0, end: bytes.length };
-    }
-    if (this.openBlock === null || BLOCK_BYTES.isExceededBy(this.openBlockUsed + bytes.length)) {
-      this.openBlock = Buffer.allocUnsafeSlow(BLOCK_BYTES.value);
-      this.openBlockUsed = 0;
-      this.addBlock(this.openBlock, BLOCK_BYTES.value);
-    }
-    const from = this.openBlockUsed;
-    bytes.copy(this.openBlock, from);
-    this.openBlockUsed += bytes.length;
-    return { buf: this.openBlock, from, end: this.openBlockUsed };
-  }
-
-  private addBlock(block: Buffer, size: number): void {
-    this.starts.push(this.size);
-    this.blocks.push(block);
-    this.size += size;
   }
 
   private note(index: number, slot: number, place: number): void {
@@ -283,14 +238,14 @@ export class Replay {
 
   /** The bytes of the journal that are in memory. */
   get heldBytes(): number {
-    return this.spans.at(-1)?.end ?? 0;
+    return this.blocks.heldBytes;
   }
 
   /** Applies the batches so far and frees their memory, in the middle of the pass over the journal. */
   async applySoFar(): Promise<void> {
     this.assignToPartitions();
     await this.catchUpAll();
-    this.forgetBatches();
+    this.blocks.clear();
   }
 
   /** Ends the pass over the journal. Call it after the last `addBatch`. */
@@ -303,15 +258,7 @@ export class Replay {
   }
 
   private release(): void {
-    if (!this.reading && this.keys.partitionsToReplay === 0) this.forgetBatches();
-  }
-
-  private forgetBatches(): void {
-    this.size = 0;
-    this.blocks = [];
-    this.starts = [];
-    this.spans = [];
-    this.openBlock = null;
+    if (!this.reading && this.keys.partitionsToReplay === 0) this.blocks.clear();
   }
 
   // ------------------------------------------------------------------ catching up
@@ -432,7 +379,8 @@ export class Replay {
         this.keys.listener.onLoaded?.(o);
         this.keys.residents.addPackedIfPossible(shard, o);
       }
-      this.keys.scope.withLeavesAtHand(() => this.applyAll(db, piece.places, piece.rows, isDamaged));
+      this.keys.scope.withLeavesAtHand(() => this.applier.applyAll(db, piece.places, piece.rows, isDamaged));
+      this.events += piece.places.length;
       shard.complete = complete;
       this.shedLeaves(shard, piece.rows);
       behind.replayedBelow = piece.end;
@@ -469,10 +417,10 @@ export class Replay {
   private async *readPieces(db: Database, behind: PendingReplay): AsyncGenerator<Piece> {
     const { places, keysBeforeFlush } = behind;
     const { groups } = this.keys;
-    const block = new BlockCursor(this.blocks, this.starts);
+    const block = this.blocks.cursor();
     const all = places.map((place) => {
       const at = block.seek(place);
-      const key = this.keyAt(block.buf, at);
+      const key = keyAt(this.record, block.buf, at);
       return positionOf(groups.slotOf(key), key);
     });
     const positions = all.toSorted().filter((pos, i, sorted) => pos >= behind.replayedBelow && pos !== sorted[i - 1]);
@@ -491,7 +439,7 @@ export class Replay {
           yield { places: placesBelow(row.pos), end: row.pos, rows, found };
           [rows, found, bytes] = [new Map(), [], 0];
         }
-        const first = row.mark === undefined ? NO_POSITION : this.placeOf(row.mark);
+        const first = row.mark === undefined ? NO_POSITION : this.blocks.placeOf(row.mark);
         rows.set(row.key, first);
         if (first <= lastPlaces[firstAt(positions, row.pos)]) found.push(o);
         bytes += o.estimateBytes();
@@ -503,137 +451,11 @@ export class Replay {
 
   /** Yields those of the records at these places that belong to the row's key, and that the row does not include. */
   private *recordsOf({ key, mark }: KeyRow, places: Float64Array): Iterable<JournalRecord | null> {
-    const block = new BlockCursor(this.blocks, this.starts);
-    const first = this.placeOf(mark!);
+    const block = this.blocks.cursor();
+    const first = this.blocks.placeOf(mark!);
     for (const place of places) {
       const at = block.seek(place);
-      if (place >= first && this.keyAt(block.buf, at) === key) yield readRecord(new ByteReader(block.buf, at));
+      if (place >= first && keyAt(this.record, block.buf, at) === key) yield readRecord(new ByteReader(block.buf, at));
     }
-  }
-
-  /**
-   * Converts a journal position to an offset in `blocks`. The position's batch may have been deleted already, or may
-   * not have been read yet.
-   */
-  private placeOf({ batch, offset }: JournalPosition): number {
-    const { spans } = this;
-    const at = bisect(0, spans.length, (i) => spans[i].seq < batch);
-    if (at === spans.length) return Number.POSITIVE_INFINITY;
-    const { seq, start, end } = spans[at];
-    return seq === batch ? Math.min(start + offset, end) : start;
-  }
-
-  private applyAll(db: Database, places: Float64Array, rows: RowPlaces, isDamaged: boolean): void {
-    const { keys, record } = this;
-    const block = new BlockCursor(this.blocks, this.starts);
-    for (const place of places) {
-      const at = block.seek(place);
-      const { buf } = block;
-      const first = rows.size === 0 ? 0 : (rows.get(this.keyAt(buf, at)) ?? 0);
-      if (place < first || (isDamaged && !this.hasBase(db, buf, at))) continue;
-      const lacksPosition = first === NO_POSITION;
-      if (!record.read(buf, at, buf.length)) {
-        this.applyOther(db, buf, at, lacksPosition);
-        continue;
-      }
-      if (lacksPosition && isInPackedRow(keys, db, record, buf)) continue;
-      if (record.start === (record.kind === OVERWRITE ? record.from : record.to)) this.forgetTombstone(db, buf, record);
-      const left = replayCompact(keys, db, record, buf, null);
-      if (left !== null) this.applyEvent(db, left.key, left.event, lacksPosition);
-    }
-    this.events += places.length;
-  }
-
-  private keyAt(buf: Buffer, at: number): string {
-    const { record } = this;
-    record.skim(buf, at, buf.length);
-    return buf.latin1Slice(record.keyStart, record.keyEnd);
-  }
-
-  /**
-   * Returns true if a record can be applied. A record of a damaged key can't, unless it replaces or removes the whole
-   * key. In that case the damaged key is discarded here.
-   */
-  private hasBase(db: Database, buf: Buffer, at: number): boolean {
-    const { keys, damage } = this;
-    const record = readRecord(new ByteReader(buf, at, buf.length)) as JournalRecord & { key: string };
-    const place = { db, key: record.key, slot: this.keys.groups.slotOf(record.key) };
-    if (keys.shard(db, place.slot).has(place.key) || !damage.mayHideKey(place)) return true;
-    const isOverwrite = record.kind === 'overwrite' || (record.kind === 'event' && record.event.covers !== null);
-    // In a cluster an overwrite keeps the concurrent versions, so it still depends on the damaged row.
-    if (!(isOverwrite && keys.isSoleMember) && record.kind !== 'forget') return false;
-    damage.replace(place, true);
-    return true;
-  }
-
-  /** Returns true for this node's own actors. Only their records are in the journal in the order of their creation. */
-  private isOwn(actor: number): boolean {
-    return actor === this.keys.actor || actor === this.lastActor;
-  }
-
-  private applyEvent(db: Database, key: string, event: KeyEvent, lacksPosition: boolean): void {
-    if (lacksPosition) replayOntoUnmarked(this.keys, db, key, event, this.isOwn(event.actor));
-    else this.keys.remoteEvents.replay(db, key, event);
-  }
-
-  /**
-   * Forgets the tombstone of the current record's key, because the record's writer had no context for the key either.
-   * Otherwise the key's context would gain an interval each time the key is deleted and created again.
-   */
-  private forgetTombstone(db: Database, buf: Buffer, { actor, to }: { actor: number; to: number }): void {
-    const { keyStart, keyEnd } = this.record;
-    const shard = this.keys.shard(db, this.keys.groups.slotOfBytes(buf, keyStart, keyEnd));
-    const o = shard.objects.size === 0 ? undefined : shard.objects.get(buf.latin1Slice(keyStart, keyEnd));
-    if (o === undefined || o.type !== NONE || o.state !== null || to <= o.highestTimestamp()) return;
-    // In a cluster the tombstone is kept unless it and the event are both this node's alone. The event may have come
-    // from a peer, and other replicas still need to learn of the deletion.
-    if (!this.keys.isSoleMember && (!this.isOwn(actor) || o.olderContext !== null || o.actor !== actor)) return;
-    o.olderContext = null;
-    o.actor = o.from = o.to = 0;
-  }
-
-  private applyOther(db: Database, buf: Buffer, at: number, lacksPosition: boolean): void {
-    const { keys } = this;
-    if (keys.applyInPlace(this.record, buf, at, null)) return;
-    const record = readRecord(new ByteReader(buf, at, this.record.end));
-    if (record === null || !('key' in record)) throw new TruncatedError();
-    if (record.kind === 'event') {
-      if (record.event.covers?.size === 0) this.forgetTombstone(db, buf, record.event);
-      this.applyEvent(db, record.key, record.event, lacksPosition);
-    } else if (record.kind === 'state')
-      keys.remoteEvents.joinState(db, record.key, this.keys.groups.slotOf(record.key), record.state, false);
-    else if (record.kind === 'erasure') replayErasure(keys, db, record.key, record.erasure);
-    else if (record.kind === 'forget') {
-      const o = keys.objectOf(db, record.key, this.keys.groups.slotOf(record.key));
-      if (o !== null) keys.remoteEvents.forgetKey(db, o, true);
-    }
-  }
-}
-
-/** Finds the block for each of a series of increasing offsets. */
-class BlockCursor {
-  buf: Buffer;
-  private start: number;
-  private end: number;
-  private readonly blocks: Buffer[];
-  private readonly starts: number[];
-
-  constructor(blocks: Buffer[], starts: number[]) {
-    this.blocks = blocks;
-    this.starts = starts;
-    this.buf = blocks[0];
-    this.start = 0;
-    this.end = starts[1] ?? Number.POSITIVE_INFINITY;
-  }
-
-  /** Sets `buf` to the block that contains the offset `place`. Returns the offset within that block. */
-  seek(place: number): number {
-    if (place >= this.end) {
-      const i = firstAt(this.starts, place + 1) - 1;
-      this.buf = this.blocks[i];
-      this.start = this.starts[i];
-      this.end = this.starts[i + 1] ?? Number.POSITIVE_INFINITY;
-    }
-    return place - this.start;
   }
 }
