@@ -1,11 +1,10 @@
 /**
  * Manages all key groups of one node. A key group is a set of keys that `linearizable-keys` places behind one
  * replicated log (docs/GROUPS.md). This class opens the logs and dispatches messages and RPCs to the right `Group`. It
- * also runs the operations that span groups: flushes, shutdown, and a change of the list of groups.
+ * also runs the operations that span groups: shutdown and a change of the list of groups.
  */
 
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
-import { FLUSH_IN_DOUBT, FLUSH_NO_MAJORITY, KEYS_MOVING, ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { KeyGroup, KeyGroups } from '../../ring/key-groups.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
@@ -19,15 +18,9 @@ import { applyEntry, keysOf } from './applier.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, servesList } from './deps.ts';
 import { DiskWatch } from './disk-watch.ts';
-import {
-  entriesOf,
-  readAttachments,
-  readDiskReport,
-  readFloors,
-  readHang,
-  readMessage,
-  writeFloors,
-} from './encoding.ts';
+import { entriesOf, readAttachments, readDiskReport, readFloors, readHang, readMessage } from './encoding.ts';
+import { flushGroups } from './flush.ts';
+import { forceGroup, forceHere } from './force.ts';
 import { Group } from './group.ts';
 import { GroupLog } from './log.ts';
 import { LogFile } from './log-file.ts';
@@ -40,11 +33,6 @@ import { type CountReport, SaveCounts } from './save-counts.ts';
 const SURVEY_MS = 100;
 /** The longest time that a node which is shutting down waits for other voters to take over its groups, in ms. */
 const LEAVE_MS = 2000;
-/**
- * A forced configuration skips between this many and twice this many numbers, so that it outranks any configuration
- * that the lost voters may have begun.
- */
-const SKIPPED_CONFIGURATIONS = 1000;
 /** The longest time that a scan of all keys waits for a group's latest entries to reach this node's store, in ms. */
 const CURRENT_MS = 400;
 
@@ -455,104 +443,16 @@ export class Groups {
     await Promise.all(this.all.map(apply));
   }
 
-  // ------------------------------------------------------------------ flushes
+  // ------------------------------------------------------------------ requests of clients and peers
 
-  /**
-   * Runs a FLUSHDB or FLUSHALL, and records it in every group's log. All groups pause their commands first, so that one
-   * flush floor (the timestamp up to which writes are deleted) is later than all their writes. Rejects with the error
-   * for the client.
-   * @param flush sets the flush floors synchronously, and resolves when the other nodes have them
-   */
-  async flush(flush: () => Promise<void> | null): Promise<void> {
-    const { store, listChanges } = this.deps;
-    const list = store.keys.groups;
-    const makesRoom = listChanges.allowsFlush;
-    // A group that still waits for its keys has no log to record the flush, and has had no writes.
-    const groups = this.all.filter(({ log }) => !makesRoom || log.head.configuration.n > 0);
-    const holds = await Promise.allSettled(groups.map((group) => this.hold(group)));
-    const held = holds.flatMap((hold) => (hold.status === 'fulfilled' ? hold.value : []));
-    // A change of the list may have begun during the wait, and allows a flush only after a full disk has held it up.
-    const isStalled = makesRoom && listChanges.allowsFlush;
-    const isMoving = ((store.keys.frozen ?? store.keys.lock.move) !== null && !isStalled) || store.keys.groups !== list;
-    const isHeld = !isMoving && held.length === groups.length;
-    if (isHeld) for (const { timestamp } of held) store.keys.clock.pass(timestamp);
-    const elsewhere = isHeld ? flush() : null;
-    const floors = isHeld ? store.keys.databases.map((db) => db.floor) : [];
-    const [, ...ends] = await Promise.allSettled([elsewhere, ...held.map(({ end }) => end(floors))]);
-    if (!isHeld) throw isMoving ? KEYS_MOVING : FLUSH_NO_MAJORITY;
-    if (ends.some(({ status }) => status === 'rejected')) throw FLUSH_IN_DOUBT;
-    await elsewhere;
+  /** Runs a FLUSHDB or FLUSHALL, and records it in every group's log (`flushGroups`). */
+  flush(flush: () => Promise<void> | null): Promise<void> {
+    return flushGroups(this.deps, this.all, flush);
   }
 
-  /**
-   * Makes a group's coordinator pause for a flush. Resolves with the coordinator's latest timestamp, and with a
-   * function that logs the flush and ends the pause.
-   */
-  private async hold(
-    group: Group,
-  ): Promise<{ timestamp: number; end: (floors: readonly number[]) => Promise<unknown> }> {
-    const { rpc, store, sleep } = this.deps;
-    await Promise.race([sleep(ANSWER_MS / 2), group.until(() => !group.route.isUnreachable)]);
-    const { coordinator, route, name } = group;
-    if (route.isUnreachable) throw FLUSH_NO_MAJORITY;
-    const peer = route.coordinator;
-    if (peer === null) {
-      await coordinator!.hold();
-      return { timestamp: store.keys.clock.current(), end: (floors) => coordinator!.flush(floors) };
-    }
-    const timestamp = (await q.askGroup(rpc, peer, name, q.HOLD, ANSWER_MS / 2)).u53();
-    return {
-      timestamp,
-      end: (floors) => q.askGroup(rpc, peer, name, q.FLUSH, ANSWER_MS, (w) => writeFloors(w, floors)),
-    };
-  }
-
-  // ------------------------------------------------------------------ recovery from a lost majority
-
-  /**
-   * Forces a new configuration after a group has lost its majority for good. The reachable voter with the most recent
-   * log becomes the only voter, until it has copied the keys to the home replicas. Resolves with that node's id.
-   */
-  async force(group: Group): Promise<string> {
-    const { peers, rpc } = this.deps;
-    const { log } = group;
-    if (log.head.configuration.n === 0)
-      throw new ReplyError(
-        'ERR the group has no voters yet, so nothing is forced: it is founded when all members are up',
-      );
-    const ids = log.head.configuration.voters.map(({ id }) => id).filter((id) => peers.isHealthy(id));
-    const reports = await Promise.all(ids.map(async (id) => ({ id, ...(await group.copies.reportFrom(id)) })));
-    const voters = reports.filter(({ id, disk }) => log.hasVote(id, disk));
-    if (voters.length >= log.majority || peers.isHealthy(group.holderId))
-      throw new ReplyError('ERR the group has a majority, so nothing is forced');
-    const [best] = voters.sort(
-      (a, b) => b.configurationNumber - a.configurationNumber || b.ballot - a.ballot || b.last - a.last,
-    );
-    // A node that is neither a voter nor a home replica hands the keys off again while it collects them.
-    const homes = this.deps.ring.homes(group.partition);
-    const home = homes.find((id) => peers.isHealthy(id));
-    if (best === undefined && home !== undefined && !homes.includes(peers.self))
-      throw new ReplyError(`ERR no voter is left, so force the group at a node that holds its keys, such as ${home}`);
-    if (best === undefined || best.id === peers.self) await this.forceHere(group);
-    else await q.askGroup(rpc, peers.get(best.id), group.name, q.FORCE, 60_000);
-    return best?.id ?? peers.self;
-  }
-
-  private async forceHere(group: Group): Promise<void> {
-    const { peers, ring, random, store } = this.deps;
-    const { log, copies, partition } = group;
-    const ids = new Set([...log.head.configuration.voters.map(({ id }) => id), ...ring.homes(partition)]);
-    for (const id of ids) if (id !== peers.self && peers.isHealthy(id)) await copies.takeFrom(peers.get(id));
-    await store.syncJournal();
-    const { configuration, disk } = log.head;
-    const n = configuration.n + Math.floor(SKIPPED_CONFIGURATIONS * (1 + random.next()));
-    this.deps.log.warn(
-      { group: group.name, term: n },
-      'an operator has forced a new configuration of a key group, with this node as its only voter: acknowledged writes may be missing',
-    );
-    log.forceConfiguration({ n, voters: [{ id: peers.self, disk }], list: configuration.list });
-    group.advance();
-    await group.whenSaved();
+  /** Forces a new configuration of a group that has lost its majority, and resolves with its only voter's id. */
+  force(group: Group): Promise<string> {
+    return forceGroup(this.deps, group);
   }
 
   /** Handles an `ASK_GROUP` RPC (`questions.ts`). */
@@ -566,7 +466,7 @@ export class Groups {
     if (what === q.TAKE_KEYS) return q.writeReport(w, await group.keepKeys(peer));
     if (what !== q.RENEW_CONFIGURATION && !deps.rpc.isMember(peer.id))
       throw new CallError('only a member may ask that', true);
-    if (what === q.FORCE) return this.forceHere(group);
+    if (what === q.FORCE) return forceHere(deps, group);
     const { coordinator } = group;
     if (coordinator === null) throw new CallError('this node does not coordinate the group', true);
     if (what === q.RENEW_CONFIGURATION) coordinator.wantsNewConfiguration = true;
