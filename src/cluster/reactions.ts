@@ -233,7 +233,7 @@ export class Reactions {
     if (startupGate.recovers(now)) this.rejoin();
     if (!startupGate.hasWaited(now)) return;
     // The clock vote has had its chance, so this node can begin to issue timestamps. It serves only after that.
-    if (!store.isTimestamping) store.beginTimestamping().catch(() => {});
+    if (!store.timestamping.hasBegun) store.timestamping.begin().catch(() => {});
     else if (this.cluster.membership.regained.size > 0) {
       this.cluster.repair.fetchRegained();
       if (startupGate.checkOverdue(now)) events.refusing.emit(REFETCHING);

@@ -68,7 +68,7 @@ export function removalRulesOf(store: Store, cluster: ClusterView): RemovalRules
   return {
     mayRemove: (slot) => {
       if (store.keys.isLogged(slot)) return cluster.groups.at(slot)?.isServing ?? false;
-      return store.isTimestamping && locks.isFree(slot) && status.mayRemove(store.keys.partitionOf(slot));
+      return store.timestamping.hasBegun && locks.isFree(slot) && status.mayRemove(store.keys.partitionOf(slot));
     },
     settleMs: () => (status.isAlone && !cluster.otherSites.mayExist ? 0 : options.expireSettle()),
     sitesHeardUpTo: (slot) => cluster.otherSites.expiresUpTo(store.keys.partitionOf(slot)),

@@ -7,7 +7,7 @@
  */
 import { createHash } from 'node:crypto';
 import { GrammeError } from '../base/errors.ts';
-import { ACTOR_BYTES } from '../causality/actors.ts';
+import { ACTOR_BYTES, actorNumber } from '../causality/actors.ts';
 import { hlcOfMs } from '../causality/clock.ts';
 import type { Random } from '../ports/clock.ts';
 import type { Engine } from '../ports/engine.ts';
@@ -119,4 +119,9 @@ export async function openIdentity(
   delete identity.isRestoring;
   await saveIdentity(engine, identity);
   return { identity, lastActor: saved.actor };
+}
+
+/** Returns the number of the actor that an identity names in hex. */
+export function actorOf(hex: string): number {
+  return actorNumber(Buffer.from(hex, 'hex').latin1Slice());
 }

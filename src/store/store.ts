@@ -14,21 +14,18 @@ import {
   CHECKPOINT_LATEST_BYTES,
   CHECKPOINT_POLITE_BYTES,
   CHECKPOINT_START_BYTES,
-  CLOCK_LEASE_MS,
-  CLOCK_SPARE_MS,
   JOURNAL_LIMIT_BYTES,
   JOURNAL_UNWRITTEN_BYTES,
-  MAX_CLOCK_DRIFT_MS,
   SCRUB_FIRST_BYTES,
 } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
-import { ACTOR_BYTES, actorHex, actorNumber } from '../causality/actors.ts';
-import { COUNTS_PER_MS, HybridClock, hlcOfMs } from '../causality/clock.ts';
+import { ACTOR_BYTES, actorHex } from '../causality/actors.ts';
+import { HybridClock, hlcOfMs } from '../causality/clock.ts';
 import { NodeTime } from '../causality/node-time.ts';
 import { TokenMint } from '../causality/token.ts';
 import type { BasicPorts, Timer } from '../ports/clock.ts';
-import { changeRows, type Engine, isDiskFull, type SyncPolicy } from '../ports/engine.ts';
+import { changeRows, type Engine, type SyncPolicy } from '../ports/engine.ts';
 import type { KeyGroups } from '../ring/key-groups.ts';
 import { DataLoss } from './data-loss.ts';
 import { Checkpointer } from './disk/checkpointer.ts';
@@ -40,13 +37,14 @@ import type { RowsMeta } from './disk/rows.ts';
 import { Slicer } from './disk/slicer.ts';
 import { Expiry } from './expiry.ts';
 import { type GroupList, openGroupList } from './group-list.ts';
-import { type Identity, noteNewGroups, openIdentity, parseMeta, saveIdentity } from './identity.ts';
+import { actorOf, type Identity, noteNewGroups, openIdentity, parseMeta, saveIdentity } from './identity.ts';
 import { Journal } from './journal/journal.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
 import { ALONE, type RemovalRules } from './keyspace/removal-rules.ts';
 import { placementOfRows, placeReplacedRows, Regrouper } from './regroup.ts';
 import { Scanner } from './scan.ts';
 import { Scrub } from './scrub.ts';
+import { readClockLease, Timestamping } from './timestamping.ts';
 import { COUNTED_TYPES, recount } from './upgrade/recount.ts';
 import { WritableKeyspace } from './write/writable-keyspace.ts';
 
@@ -107,8 +105,7 @@ export class Store {
   /** The wall clock that every part of this node uses. */
   readonly time: NodeTime;
   readonly hlc: HybridClock;
-  /** True once `beginTimestamping` has finished. */
-  isTimestamping = false;
+  readonly timestamping: Timestamping;
   readonly identity: Identity;
   tokens: TokenMint;
   /** The keys with which other sites sign their causal tokens (`TokenMint`). */
@@ -127,9 +124,6 @@ export class Store {
 
   private readonly options: StoreOptions;
   private readonly timers: Timer[] = [];
-  private clockLease: number;
-  private isRenewingLease = false;
-  private timestampingBegun: Promise<void> | null = null;
   private closed = false;
 
   private constructor(
@@ -139,13 +133,12 @@ export class Store {
     meta: RowsMeta,
     empty: boolean,
   ) {
-    const { engine, timers, log } = options;
+    const { engine, timers, random, log } = options;
     const clock = (this.time = new NodeTime(options.clock, options.sole ?? true));
     this.options = { ...options, clock };
     this.engine = engine;
     this.identity = identity;
     this.tokens = new TokenMint(identity.tokenCluster, identity.tokenKey, this.foreignTokenKeys);
-    this.clockLease = lease;
     this.hlc = new HybridClock(clock, lease);
     this.journal = new Journal(engine, clock, timers, log, options.sync);
     this.loss = new DataLoss(engine, this.journal, log);
@@ -175,6 +168,12 @@ export class Store {
     });
     this.keys.databasesByNumber = this.keys.databases.map((_, i) => this.keys.databases[meta.names[i] ?? i]);
     const { keys, journal } = this;
+    const changeIdentity = (changes: Partial<Identity>) => this.changeIdentity(changes);
+    this.timestamping = new Timestamping(
+      { engine, time: clock, keys, identity, changeIdentity, random, log },
+      this.hlc,
+      lease,
+    );
     const damage = (this.damage = new Damage(keys, log));
     engine.listen?.({
       onDiskFull: () => journal.onDiskFull(),
@@ -216,7 +215,7 @@ export class Store {
       options.clock.now(),
       options.seeds ?? null,
     );
-    const lease = Number((await engine.getMeta('clock'))?.latin1Slice() ?? 0);
+    const lease = await readClockLease(engine);
     const metaBytes = await engine.getMeta('rows.meta');
     const names = Array.from({ length: options.databases }, (_, i) => i);
     const meta: RowsMeta =
@@ -254,7 +253,7 @@ export class Store {
     if (options.sole !== false) store.loss.tell();
     // No client may see a write to a key group that a power cut could still undo.
     if (!groups.isEmpty) await store.journal.sync(true);
-    if (options.sole !== false) await store.beginTimestamping();
+    if (options.sole !== false) await store.timestamping.begin();
     return store;
   }
 
@@ -339,7 +338,7 @@ export class Store {
     this.timers.push(
       timers.every(UPKEEP_MS, () => {
         // A timestamp from another node may move the hybrid clock past its lease at any time.
-        if (this.isTimestamping) this.renewLease().catch(() => {});
+        if (this.timestamping.hasBegun) this.timestamping.renewLease().catch(() => {});
         this.keys.scope.now = clock.now();
         this.keys.scope.seconds = Math.floor(this.keys.scope.now / 1000);
         this.keyCache.evict();
@@ -388,74 +387,6 @@ export class Store {
     return this.loss.trouble ?? this.damage.trouble ?? cut;
   }
 
-  /**
-   * Lets the node's wall clock advance the hybrid clock, which never goes back. A node with peers calls this only after
-   * it has compared its time with theirs. Otherwise a clock that was a year ahead at one start would make the node's
-   * writes win every conflict for a year.
-   */
-  beginTimestamping(): Promise<void> {
-    const begin = async () => {
-      if (this.timestampsAheadMs > 0) await this.rewindTimestamps();
-      const timestamp = this.hlc.next();
-      if (!breaks.hidesGaps) this.keys.chainStart = timestamp;
-      await this.renewLease();
-      if (this.identity.since > timestamp) await this.changeIdentity({ since: timestamp });
-    };
-    this.timestampingBegun ??= begin().finally(() => {
-      this.isTimestamping = true;
-    });
-    return this.timestampingBegun;
-  }
-
-  /** The lowest timestamp that is neither behind the node's time nor below any flush floor. */
-  private get rightTimestamp(): number {
-    return this.keys.databases.reduce((timestamp, db) => Math.max(timestamp, db.floor), hlcOfMs(this.time.now()));
-  }
-
-  /**
-   * How many ms a wrong wall clock has moved the hybrid clock beyond the cluster's agreed time. It is 0 while the lead
-   * is small enough for other nodes to follow.
-   */
-  get timestampsAheadMs(): number {
-    if (this.time.followsWall || this.hlc.countsAhead() <= MAX_CLOCK_DRIFT_MS * COUNTS_PER_MS) return 0;
-    const ms = (this.hlc.current() - this.rightTimestamp) / COUNTS_PER_MS;
-    return ms > MAX_CLOCK_DRIFT_MS ? ms : 0;
-  }
-
-  /**
-   * Sets the hybrid clock back to the agreed time, and takes a new actor so that no dot is used twice. This is safe
-   * only at startup, because a write in flight could not be rolled back afterwards.
-   */
-  private async rewindTimestamps(): Promise<void> {
-    const actor = this.options.random.bytes(ACTOR_BYTES).toString('hex');
-    this.options.log.warn(
-      { seconds: Math.round(this.timestampsAheadMs / 1000) },
-      "this node's timestamps were ahead of the cluster's time: they are set back, and the node continues under a new actor",
-    );
-    await this.changeIdentity({ actor });
-    this.keys.actor = actorOf(actor);
-    this.hlc.rewind(this.rightTimestamp);
-    this.clockLease = 0;
-  }
-
-  private async renewLease(): Promise<void> {
-    const span = CLOCK_LEASE_MS * COUNTS_PER_MS;
-    const spare = CLOCK_SPARE_MS * COUNTS_PER_MS;
-    const current = this.hlc.current();
-    // The lease is a stored upper bound for timestamps, and a restart resumes from it. If the clock is already ahead of
-    // the wall time, the next lease is short. With a full lease each time, a node that crashes repeatedly would get so
-    // far ahead that no other node follows its clock.
-    const wanted = Math.max(hlcOfMs(this.options.clock.now()) + span, current + spare);
-    if (this.isRenewingLease || (wanted - this.clockLease < span / 2 && this.clockLease - current > spare / 2)) return;
-    this.isRenewingLease = true;
-    try {
-      await this.engine.setMeta('clock', Buffer.from(String(wanted)));
-      this.clockLease = wanted;
-    } finally {
-      this.isRenewingLease = false;
-    }
-  }
-
   /** Checkpoints all keys and unloads them from memory, so that each key is read from disk at its next use. */
   async reload(): Promise<void> {
     await this.checkpointAll();
@@ -485,11 +416,7 @@ export class Store {
       if (this.keys.partitionsToReplay === 0) await this.checkpointer.finishLarge();
       await this.checkpointer.stop();
       await this.syncJournal();
-      // No later timestamp was issued, so the lease is cut to the current value and the next start need not skip ahead.
-      // If the disk is full, the longer lease stays, which is safe.
-      await this.engine.setMeta('clock', Buffer.from(String(this.hlc.current()))).catch((error) => {
-        if (!isDiskFull(error)) throw error;
-      });
+      await this.timestamping.endLease();
     } finally {
       this.journal.stop();
       await this.engine.close();
@@ -624,8 +551,4 @@ export class Store {
   get actorHex(): string {
     return actorHex(this.keys.actor);
   }
-}
-
-function actorOf(hex: string): number {
-  return actorNumber(Buffer.from(hex, 'hex').latin1Slice());
 }

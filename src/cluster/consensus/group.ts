@@ -351,7 +351,7 @@ export class Group implements Surroundings {
     if (canWait && this.sweptAt > 0) this.excusedMs += now - this.sweptAt;
     this.sweptAt = now;
     // A node with a full disk may be elected, because all disks may be full. It hands over if another voter has room.
-    log.mayStand = !mustLeave && diskState.takes !== TAKES_NOTHING && deps.store.isTimestamping;
+    log.mayStand = !mustLeave && diskState.takes !== TAKES_NOTHING && deps.store.timestamping.hasBegun;
     log.tick(deps.timers.isDozing);
     // Forwarding nodes treat an announcement as a sign that their commands are still being worked on.
     if ((this.isServing || this.undecided.count > 0) && now - this.announcedAt >= ANNOUNCEMENT_MS) this.announce();

@@ -218,7 +218,7 @@ export async function applyPart(store: Store, place: KeyPlace, part: Part): Prom
     withLeaves(store, place, (state) => {
       const o = headOf(keys, place);
       // A rollback could bring back an entry that a list has not met.
-      if (o?.changes || !store.isTimestamping) throw new Error('the key has writes that may be undone');
+      if (o?.changes || !store.timestamping.hasBegun) throw new Error('the key has writes that may be undone');
       if (!part.unseen.without(state.context).covers(part.unseen)) throw new Error('the key arrives from two nodes');
       if (state.absent !== null) keys.partialKeys.requireLeaves(o!, { ...NO_EVENT, ...event });
       keys.scope.withLeavesAtHand(() => make(o));

@@ -8,7 +8,7 @@ const COORDINATES_ALL: RemovalRules = { ...ALONE };
 export async function startStore(options: StoreOptions): Promise<Store> {
   const store = await Store.open(options);
   store.time.followWall();
-  await store.beginTimestamping();
+  await store.timestamping.begin();
   store.start(options.sole === false ? COORDINATES_ALL : ALONE);
   return store;
 }
