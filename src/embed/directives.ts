@@ -3,7 +3,7 @@
 import { asBytes, Config, SECRET, type Setting } from '../config/config.ts';
 import type { Directives, DirectiveValue } from '../index.ts';
 import { type OpenLog, openLog } from '../platform/os/log.ts';
-import { bindsOf } from '../server/server.ts';
+import { bindsOf } from '../server/client-ports.ts';
 import { addressOf } from '../services/keyspace/endpoints.ts';
 
 /** An embedded server listens only on loopback, unless `bind` says otherwise. */

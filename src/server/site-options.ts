@@ -12,7 +12,7 @@ import { siteTls } from '../config/tls-options.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { SiteOptions } from '../sites/deps.ts';
 import { SiteList, siteNameOf } from '../sites/site-list.ts';
-import { bindsOf } from './server.ts';
+import { bindsOf } from './client-ports.ts';
 
 /**
  * Returns the port at which this node listens for other sites: `site-port`, or else the client port plus
