@@ -175,6 +175,7 @@ export class PartitionLoader {
     let partly = false;
     try {
       for (const db of this.keys.databases) {
+        if (this.cache.isStopped) return;
         if (db.keys === 0 && this.damage.isEmpty) {
           // The key counts are exact, so an empty database needs no loading, unless it has tombstones on disk.
           const bare = this.keys.isSoleMember || (await this.engine.range(db.index, 0, POSITIONS, 1)).length === 0;
@@ -200,6 +201,8 @@ export class PartitionLoader {
         );
       }
     } catch (error) {
+      // The store closes its files without waiting for a partition that is half read.
+      if (this.cache.isStopped) return;
       this.log.error({ error: String(error) }, 'loading keys after the start has failed; the rest are read on demand');
     } finally {
       this.warming = false;
