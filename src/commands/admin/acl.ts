@@ -142,7 +142,7 @@ function genpass(c: CommandContext): void {
   if (bits <= 0 || bits > GENPASS_MAX_BITS) throw GENPASS_BITS;
   const digits = Math.ceil(bits / 4);
   c.out.bulk(
-    c.server.random
+    c.random
       .bytes(Math.ceil(digits / 2))
       .toString('hex')
       .slice(0, digits),

@@ -274,7 +274,7 @@ function hscan(c: CommandContext): void {
 
 function hrandfield(c: CommandContext): void {
   const { argv, out } = c;
-  const { random } = c.server;
+  const { random } = c;
   if (argv.argc === 2) {
     const items = c.read(1, HASH);
     if (items === null) out.nil();

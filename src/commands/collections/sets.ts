@@ -165,7 +165,7 @@ function spop(c: CommandContext): void {
 /** Returns `count` random members, or all members if the set does not have more. */
 function pickMembers(c: CommandContext, items: Items | null, count: number): Item[] {
   if (items === null || count >= items.size) return membersOf(items);
-  return pickRanks(c.server.random, items.size, count).map((rank) => items.at(rank)!);
+  return pickRanks(c.random, items.size, count).map((rank) => items.at(rank)!);
 }
 
 // ---------------------------------------------------------------------- reading
@@ -216,7 +216,7 @@ function srandmember(c: CommandContext): void {
   const items = c.read(1, SET);
   if (items !== null && count < 0) {
     // A member may be picked any number of times, so each is written to the reply at once instead of being collected.
-    const ranks = pickRanks(c.server.random, items.size, count);
+    const ranks = pickRanks(c.random, items.size, count);
     out.array(ranks.length);
     for (const rank of ranks) out.bulk(nameIn(items.at(rank)!.field));
     return;

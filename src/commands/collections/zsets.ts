@@ -280,7 +280,7 @@ function zrank(reverse: boolean): Handler {
 
 function zrandmember(c: CommandContext): void {
   const { argv, out } = c;
-  const { random } = c.server;
+  const { random } = c;
   if (argv.argc === 2) {
     const order = readOrder(c, 1);
     if (order === null) out.nil();

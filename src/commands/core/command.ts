@@ -324,6 +324,8 @@ export interface CommandContext {
    * @param anew true to replace whatever the key holds
    */
   change(i: number, type: number, anew?: boolean): CollectionChange;
+  /** The source of the command's random numbers. Within a script it gives the same numbers in every run. */
+  readonly random: Random;
   /**
    * Runs `parts` as nested commands of this one, each in the given database, and appends their replies in order. Throws
    * `Abort` if the parts have written more than `maxBytes` and all their writes can still be undone.

@@ -287,10 +287,10 @@ export class Editor {
 
   private sweepOrphans(document: Document): void {
     const { change } = this;
-    const { keys, server } = this.c;
+    const { keys, random } = this.c;
     const { size } = document.items;
     if (keys.isSoleMember || size === 1 || size > MAX_SWEPT_ITEMS) return;
-    const dice = server.random.next() * WRITES_PER_SWEPT_ITEM;
+    const dice = random.next() * WRITES_PER_SWEPT_ITEM;
     // A document with long texts is swept as rarely as one with an item for every SWEPT_ITEM_BYTES bytes.
     if (dice * size > 1 || dice * document.bytes > SWEPT_ITEM_BYTES) return;
     for (const field of orphansOf(document, (timestamp) => keys.isBehindHorizon(timestamp)))

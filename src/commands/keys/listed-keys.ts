@@ -134,7 +134,7 @@ export function listAll(c: CommandContext, search: Search, portionOf: PortionOf)
 /** Returns a random key, or null if the database is empty. */
 export function listRandom(c: CommandContext, portionOf: PortionOf): string | null {
   const search: Search = { db: c.db, pattern: null, type: null };
-  const fraction = c.server.random.next();
+  const fraction = c.random.next();
   const isAtHand = areAllAtHand(c);
   let start = Math.floor(fraction * POSITIONS);
   // All RANDOMKEY calls of a script or transaction choose from the same sample, so that it is fetched only once.
@@ -148,7 +148,7 @@ export function listRandom(c: CommandContext, portionOf: PortionOf): string | nu
       cursor = step.cursor;
       if (cursor === 0) break;
     }
-  return [...sample][Math.floor(c.server.random.next() * sample.size)] ?? null;
+  return [...sample][Math.floor(c.random.next() * sample.size)] ?? null;
 }
 
 /** Returns the number of keys in the current database. */

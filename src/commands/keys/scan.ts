@@ -116,7 +116,7 @@ function randomkey(c: CommandContext): void {
   const { client, db, server } = c;
   const reply = (key: string | null) => (out: ReplyWriter) => replyValue(out, key);
   if (isListed(c)) reply(listRandom(c, () => server.allKeys.randomPortion(client)))(c.out);
-  else c.defer(server.allKeys.random(db, server.random.next(), client).then(reply));
+  else c.defer(server.allKeys.random(db, c.random.next(), client).then(reply));
 }
 
 const LISTS_KEYS = { flags: ['readonly'], follows: true, listsKeys: true } as const;

@@ -16,7 +16,6 @@ import { asAllowed, discarded, isTentative, mayWrite } from '../../commands/scri
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Server } from '../../services/context.ts';
 import type { Progress } from '../../session/client.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import type { Database } from '../../store/keyspace/database.ts';
@@ -32,8 +31,7 @@ import type { TrackedReads } from './tracked-reads.ts';
  * turn.
  */
 export interface OuterCommand extends CommandContext, Runner {
-  /** The server. Its `random` is writable, because a script's calls use the script's own random number generator. */
-  readonly server: Server & { random: Random };
+  random: Random;
   isScripted: boolean;
   /** The arguments of the outer command while a nested command runs, and null otherwise. */
   parent: Argv | null;
@@ -124,19 +122,18 @@ export class NestedCommands {
    */
   runScriptCall(db: number, command: Command, part: Argv, random: Random): Promise<Reply> | null {
     const c = this.whole;
-    const { argv, db: ownDb, parent, server } = c;
-    const usual = server.random;
+    const { argv, db: ownDb, parent, random: usual } = c;
     if (command.mayReplicate) this.memory.admit(command, part);
     if (c.client.tracking !== null) this.trackedReads.trackNested(c.client, part, c.whole);
     c.parent = c.whole;
-    server.random = random;
+    c.random = random;
     c.isScripted = true;
     try {
       this.run(db, command, part, null);
     } finally {
       c.argv = argv;
       c.db = ownDb;
-      server.random = usual;
+      c.random = usual;
       c.parent = parent;
       c.isScripted = false;
     }
