@@ -155,12 +155,9 @@ export class Suspension {
   /** Undoes the current command's writes, and runs the command again from its start when `after` has settled. */
   runAgain(client: Client, argv: Argv, after: Promise<unknown> | null): void {
     this.undoWrites();
-    this.noteProgress(client);
     this.commandStats.discardLines();
-    // A forwarded command that lists keys, fetches values or is paused loses its deadline. If it were sent back as late
-    // and then resent, that work would take just as long again.
     const isPaused = this.executor.server.scripts.busy?.client === client;
-    if (isInternal(client) && (client.progress?.listing || client.progress?.fetched || isPaused)) client.deadline = 0;
+    this.keepWork(client, isPaused || !!client.progress?.listing || !!client.progress?.fetched);
     const ticket = this.suspend(client, argv, 'restart');
     ticket.command.beginsAnew = true;
     const retry = () => this.retry(ticket);
@@ -170,11 +167,8 @@ export class Suspension {
   /** Undoes the current command's writes, loads all of its keys from disk, and then runs the command again. */
   fetchAndRetry(client: Client, command: Command, argv: Argv): void {
     this.undoWrites();
-    this.noteProgress(client);
-    // A forwarded command that needs a slow preparation loses its deadline. The command began in time, and after
-    // resending it the preparation would take just as long again.
     const worksAhead = this.executor.keys.scope.missing!.preparation !== undefined;
-    if (worksAhead && isInternal(client)) client.deadline = 0;
+    this.keepWork(client, worksAhead);
     const ticket = this.suspend(client, argv, 'disk');
     const { delays } = this.executor.server;
     const since = delays.now();
@@ -195,11 +189,15 @@ export class Suspension {
   }
 
   /**
-   * Keeps the time that a forwarded script has run from making it late. It would be sent again without the keys that it
-   * has found, and would take just as long again.
+   * Keeps a forwarded command's own work from making it late. A late command is sent again without the results of that
+   * work, and would take just as long again.
+   * @param goesOn True if the work continues during the wait, for as long as it takes: the command lists keys, fetches
+   * values, prepares a large result, or is a paused script.
    */
-  private noteProgress(client: Client): void {
-    if (isInternal(client) && client.progress !== null) client.askedAt = this.executor.clock.monotonic();
+  private keepWork(client: Client, goesOn: boolean): void {
+    if (!isInternal(client)) return;
+    if (client.progress !== null) client.askedAt = this.executor.clock.monotonic();
+    if (goesOn) client.deadline = 0;
   }
 
   /** Undoes the current command's recorded writes. */
