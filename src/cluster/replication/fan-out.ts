@@ -22,8 +22,6 @@ import type { Routes } from './routes.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
 const NOTHING: readonly KeyPlace[] = [];
-/** The result of `replicate` if there was nothing to send. It is negative, unlike an operation's number. */
-const NOTHING_SENT = -1;
 
 interface Deps {
   store: Store;
@@ -46,15 +44,19 @@ export interface WriteOptions {
   readonly attachment?: Buffer | null;
 }
 
+/** Where the records or the reads of a command have gone. */
+export interface SentOperation {
+  /** The operation's number in its quorum batch. */
+  n: number;
+  /** The replica set of the first key, and the further sets. `moreSets` is null if all keys have the same replicas. */
+  replicaSet: ReplicaSet;
+  moreSets: readonly ReplicaSet[] | null;
+}
+
 export class FanOut {
   private readonly store: Store;
   private readonly deps: Deps;
-  /**
-   * The replica set of the last operation's first record. `moreSets` holds the operation's other replica sets, or null
-   * if all its records used the same set.
-   */
-  lastSet: ReplicaSet | null = null;
-  moreSets: readonly ReplicaSet[] | null = null;
+  private readonly sent: SentOperation = { n: 0, replicaSet: emptyReplicaSet(), moreSets: null };
 
   constructor(deps: Deps) {
     this.deps = deps;
@@ -64,21 +66,21 @@ export class FanOut {
   /**
    * Replicates the records that were written since the last call, as one operation.
    * @param read Keys that the command has read but not written. Replicas that hold them check them for newer state too.
-   * @returns The operation's number in its quorum batch, or NOTHING_SENT.
+   * @returns Null if there was nothing to send. The result is reused, and is valid until the next call.
    */
   replicate(
     { replicaSet, routes, conditional, attachment }: WriteOptions,
     request: RequestName | null = null,
     read: readonly KeyPlace[] = NOTHING,
-  ): number {
+  ): Readonly<SentOperation> | null {
     const { keys } = this.store;
     const outbox = keys.outbox!;
     const count = outbox.count;
-    if (count === 0) return NOTHING_SENT;
+    if (count === 0) return null;
     assert(!keys.isLogged(outbox.slots[0]), 'a write to a key group is replicated only by its log');
     const { w } = this.store.journal;
     const { replicator, uncommitted } = this.deps;
-    if (this.dropsSealed()) return NOTHING_SENT;
+    if (this.dropsSealed()) return null;
     const kind = request !== null ? 'forwardedWrite' : conditional ? 'conditionalWrite' : 'write';
     const first = replicaSet ?? routes.of(keys.partitionOf(outbox.slots[0]))[kind];
     const op = replicator.beginOperation(first);
@@ -129,10 +131,12 @@ export class FanOut {
     // later write would have to be dropped too.
     for (let i = 0; i < count && conditional && more !== null; i++) uncommitted.markDoubtful(outbox.slots[i]);
     this.feedSites(replicator.openQuorumBatch);
-    this.lastSet = first;
-    this.moreSets = more;
     outbox.clear();
-    return op;
+    const { sent } = this;
+    sent.n = op;
+    sent.replicaSet = first;
+    sent.moreSets = more;
+    return sent;
   }
 
   /** Sends the records that no reply waits for: those written by expiry and undo, and all records of a sole member. */

@@ -16,6 +16,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { Group as KeyGroup } from '../../cluster/consensus/group.ts';
 import { nameOf } from '../../cluster/leases/lock-table.ts';
 import { emptyReplicaSet, type QuorumBatch, type ReplicaSet } from '../../cluster/quorum/quorum-batch.ts';
+import type { SentOperation } from '../../cluster/replication/fan-out.ts';
 import { type RequestName, replyBytes } from '../../cluster/replication/reply-cache.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -65,6 +66,7 @@ export class Commit {
   /** True if a write command or a command with keys has run in this tick. */
   private hasUsedStore = false;
   private readonly emptyReplicaSet = emptyReplicaSet();
+  private readonly sentRead: SentOperation = { n: 0, replicaSet: this.emptyReplicaSet, moreSets: null };
   /**
    * A command that writes and publishes announces its messages to other nodes in advance. For each quorum batch, this
    * map holds the functions that cancel the announcements whose messages have not been sent yet.
@@ -118,34 +120,22 @@ export class Commit {
         : null;
     const keysRead =
       this.current.conditional && command.onlyKey === 0 ? this.keysOnlyRead(command, argv, changes) : NO_KEYS;
-    const opNumber = cluster.fanOut.replicate(this.current, request, keysRead);
+    const sent = cluster.fanOut.replicate(this.current, request, keysRead);
     runner.keys.scope.isConditional = false;
-    if (opNumber >= 0) {
+    if (sent !== null) {
       const quorumBatch = cluster.replicator.quorumBatch();
       if (this.leases.hasKeys(client)) this.leases.onCommandRan(client, quorumBatch);
       assert(!quorumBatch.isDone, 'a write joins a quorum batch that is not done yet');
-      const { lastSet, moreSets } = cluster.fanOut;
-      const replicaSet = lastSet!;
       if (cancelAnnouncement !== null) this.watchAnnounced(quorumBatch, cancelAnnouncement);
-      const op = this.operations.record(
-        quorumBatch,
-        opNumber,
-        client,
-        argv,
-        start,
-        end,
-        true,
-        replicaSet,
-        moreSets,
-        changes,
-      );
+      const op = this.operations.record(quorumBatch, sent, 'write', client, argv, start, end);
+      op.changes = changes;
       if (runner.deferred !== null) {
         op.lateReply = new LateReply(runner.deferred);
         runner.deferred = op.lateReply.final;
       }
       this.order.onRanHere(client, quorumBatch, false, false);
       if (command.usesAnyKey) this.laterCommands.onScriptRan(quorumBatch);
-      if (this.current.timeoutMs > 0) cluster.replicator.limitWait(quorumBatch, replicaSet, this.current.timeoutMs);
+      if (this.current.timeoutMs > 0) cluster.replicator.limitWait(quorumBatch, op.replicaSet, this.current.timeoutMs);
       runner.output.wake();
       return;
     }
@@ -162,7 +152,7 @@ export class Commit {
     if (isInternal(client) && client.connectionId > 0 && hasReply && this.current.routes.readMin() === 1)
       this.forwardReceiver.replyEarly(client, runner.output.w.buf, start, end);
     // Effects are left here only if the command recorded no operation, so they have no quorum to wait for.
-    for (const run of this.current.effects ?? []) run();
+    if (this.current.effects !== null) for (const run of this.current.effects) run();
   }
 
   /** Takes over the messages and notifications that the handler has produced, to send them when the command commits. */
@@ -294,7 +284,9 @@ export class Commit {
     replicaSet ??= this.emptyReplicaSet;
     if (opNumber === NO_OPERATION) opNumber = cluster.replicator.beginOperation(replicaSet);
     const quorumBatch = cluster.replicator.quorumBatch();
-    this.operations.record(quorumBatch, opNumber, client, argv, start, end, false, replicaSet, null, null);
+    this.sentRead.n = opNumber;
+    this.sentRead.replicaSet = replicaSet;
+    this.operations.record(quorumBatch, this.sentRead, 'read', client, argv, start, end);
     this.order.onRanHere(client, quorumBatch, this.current.isReplicaRead, !hasOneKey);
     if (command.usesAnyKey) this.laterCommands.onScriptRan(quorumBatch);
     return quorumBatch;

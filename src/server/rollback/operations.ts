@@ -24,6 +24,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { Pool, spoilBytes } from '../../base/pool.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { QuorumBatch, ReplicaSet } from '../../cluster/quorum/quorum-batch.ts';
+import type { SentOperation } from '../../cluster/replication/fan-out.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { Client, Progress } from '../../session/client.ts';
@@ -186,22 +187,17 @@ export class Operations {
   }
 
   /**
-   * Records the command that has just run as an operation of the quorum batch.
+   * Records the command that has just run as an operation of the quorum batch. The caller adds a write's `changes`.
    * @param start The command's reply is bytes [start, end) of the tick's output.
-   * @param replicaSets The further replica sets, if the command's keys have different replicas.
-   * @param changes The undo records of the command's changes, if any were kept.
    */
   record(
     quorumBatch: QuorumBatch,
-    opNumber: number,
+    { n: opNumber, replicaSet, moreSets }: Readonly<SentOperation>,
+    access: 'read' | 'write',
     client: Client,
     argv: Argv,
     start: number,
     end: number,
-    hasWritten: boolean,
-    replicaSet: ReplicaSet,
-    replicaSets: readonly ReplicaSet[] | null,
-    changes: UndoRecord | null,
   ): Operation {
     const { current, store } = this;
     let table = quorumBatch.table as Table | null;
@@ -212,7 +208,7 @@ export class Operations {
     const op = this.spareOps.take() ?? blankOperation();
     const internal = isInternal(client);
     op.n = opNumber;
-    op.kind = kindOf(hasWritten, current, replicaSet);
+    op.kind = kindOf(access === 'write', current, replicaSet);
     transition(op, WAITING);
     op.order = isRerun(client) ? (client as InternalClient).order : ++this.lastOrder;
     op.client = client;
@@ -226,10 +222,9 @@ export class Operations {
       argv.writeWithExtraKeys(table.args);
     }
     op.replicaSet = replicaSet;
-    op.replicaSets = replicaSets;
+    op.replicaSets = moreSets;
     op.db = client.db;
     op.resp = client.resp;
-    op.changes = changes;
     op.hasAttachment = current.attachment !== null;
     op.effects = current.effects;
     if (op.effects !== null) {
