@@ -156,7 +156,7 @@ export class Group implements Surroundings {
 
   /** How long no node has served, on the command clock, or null if one serves. */
   get unservedMs(): number | null {
-    const { unservedSince } = this.route.logged!;
+    const { unservedSince } = this.route.keyGroup!;
     return unservedSince === null ? null : this.commandTime - unservedSince;
   }
 

@@ -75,7 +75,7 @@ export interface Route {
    * Null unless this is the route of a key group. `unservedSince` is the time since which the group has had no
    * coordinator (see `Group.commandTime`), or null while it has one.
    */
-  logged: { unservedSince: number | null } | null;
+  keyGroup: { unservedSince: number | null } | null;
 }
 
 /**
@@ -85,7 +85,7 @@ export function loggedRoute(coordinator: Peer | null, unservedSince: number | nu
   const none = emptyReplicaSet();
   const replicaSets = { write: none, conditionalWrite: none, forwardedWrite: none, read: none };
   const facts = { isUnreachable: unservedSince !== null, isHome: false, isReplicated: false, homesIfTooFew: null };
-  return { epoch: 0, coordinator, ...facts, ...replicaSets, logged: { unservedSince } };
+  return { epoch: 0, coordinator, ...facts, ...replicaSets, keyGroup: { unservedSince } };
 }
 
 /** The replica set of a write while it is being assembled. The fields are those of `ReplicaSet` and `Quota`. */
@@ -219,7 +219,7 @@ export class Routes {
       conditionalWrite: this.writeSet(partition, w, writeMin(partition), true),
       forwardedWrite: this.writeSet(partition, Math.max(2, w), writeMin(partition), true),
       read: this.readSet(partition, r, readMin(partition), this.options.evicts() ? coordinator : null),
-      logged: null,
+      keyGroup: null,
     };
     const replicaSets = [route.write, route.conditionalWrite, route.forwardedWrite, route.read];
     const name = [

@@ -35,7 +35,7 @@ export class GroupRequests {
    */
   address(command: PendingCommand, route: Route, number: number): void {
     const { connection, order, isInDoubt } = command;
-    command.group = route.logged === null ? null : this.groups.withRoute(route);
+    command.group = route.keyGroup === null ? null : this.groups.withRoute(route);
     const position = command.group?.position ?? null;
     if (command.group !== null && command.isWrite && connection !== null) {
       const { underWay } = connection;
@@ -96,8 +96,8 @@ export class GroupRequests {
    * longer coordinates the group, or another node serves in place of a peer whose disk hangs. Under `appendfsync
    * always`, such a peer holds back even the replies of decided commands.
    */
-  isLost({ peer, loggedLink, group }: PendingCommand): boolean {
-    if (peer!.link !== loggedLink) return true;
+  isLost({ peer, groupLink, group }: PendingCommand): boolean {
+    if (peer!.link !== groupLink) return true;
     if (group?.route.coordinator === peer) return false;
     return peer!.isSilent || (group?.route.isUnreachable === false && group.voterDisks.hangOf(peer!.id).part !== '');
   }

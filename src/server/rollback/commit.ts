@@ -92,8 +92,8 @@ export class Commit {
   leave(client: Client, command: Command, argv: Argv, start: number, end: number, failed: boolean): void {
     const { cluster, runner } = this;
     if (isForwarded(client)) this.forwardReceiver.noteReply(client, end - start);
-    if (this.current.logged !== null) {
-      this.groupCommands.leave(client, this.current.logged, start);
+    if (this.current.keyGroup !== null) {
+      this.groupCommands.leave(client, this.current.keyGroup, start);
       return;
     }
     this.hasUsedStore ||= command.keyed || command.write;

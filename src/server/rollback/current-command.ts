@@ -26,7 +26,7 @@ export class CurrentCommand {
   routes: Routes;
   private readonly usualRoutes: Routes;
   /** The key group of the command's keys, if this node leads that group's replicated log. Otherwise null. */
-  logged: KeyGroup | null = null;
+  keyGroup: KeyGroup | null = null;
   /** True if this node serves the read from its own copy although another node coordinates the key. */
   isReplicaRead = false;
   /** True if the keys that the command reads are to be compared with other replicas. */
@@ -55,7 +55,7 @@ export class CurrentCommand {
   begin(): void {
     this.routes = this.usualRoutes;
     this.needsCopy = false;
-    this.logged = null;
+    this.keyGroup = null;
     this.partition = NO_PARTITION;
     this.isReplicaRead = false;
     this.isCompared = true;

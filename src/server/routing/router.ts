@@ -135,8 +135,8 @@ export class Router {
 
   /** Begins the undo log of the command that has just passed its last check, if that command may be rolled back. */
   beginRun(): void {
-    const { conditional, logged } = this.current;
-    if (!conditional && logged === null) return;
+    const { conditional, keyGroup } = this.current;
+    if (!conditional && keyGroup === null) return;
     const { keys } = this.runner;
     keys.scope.isConditional = conditional;
     keys.undoLog.begin();
@@ -147,7 +147,7 @@ export class Router {
     client.underWay.noteLane(group, command.write);
     if (command.write) this.noteWrite(client, command, group.partition);
     const outcome = this.groupCommands.enter(client, command, argv, group);
-    this.current.logged = outcome === 'run' ? group : null;
+    this.current.keyGroup = outcome === 'run' ? group : null;
     return outcome;
   }
 
@@ -182,7 +182,7 @@ export class Router {
     const { cluster, runner } = this;
     const slots = positions.map((i) => argv.slot(i, runner.keys.groups));
     const routes = slots.map((slot) => cluster.routeOf(slot));
-    if (routes.every((route) => route.logged === null)) return 'run';
+    if (routes.every((route) => route.keyGroup === null)) return 'run';
     assert(command.parts !== null, 'only a command that can be split by key may mix a key group with other keys');
     client.underWay.noteLane(SEVERAL, command.write);
     if (command.write) for (const slot of slots) this.noteWrite(client, command, runner.keys.partitionOf(slot));
@@ -546,7 +546,7 @@ export class Router {
     const { cluster, reruns } = this;
     this.waitForReplicas.unnamedKeyUsedAt = this.runner.clock.monotonic();
     if (cluster.status.isAlone) return true;
-    if (this.current.logged !== null) return this.groupCommands.mayAlsoUse(place);
+    if (this.current.keyGroup !== null) return this.groupCommands.mayAlsoUse(place);
     const partition = this.runner.keys.partitionOf(slot);
     // A key with a minimum of copies must be declared, because replicas check only the keys that a command names.
     if (cluster.majorityKeys.routesOf(key).writeMin() > 1) return false;

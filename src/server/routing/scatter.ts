@@ -49,7 +49,7 @@ export function scatter(
     const r = routes[k];
     // Each key group gets its own part. The remaining keys of an MSET stay in one part, so that they are set
     // atomically.
-    if (r.logged !== null) return r;
+    if (r.keyGroup !== null) return r;
     return !command.isKeyByKey ? 'here' : r.isUnreachable ? 'nobody' : (r.coordinator ?? 'here');
   });
   const answers = new Array<Buffer>(positions.length);
