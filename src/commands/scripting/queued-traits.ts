@@ -30,7 +30,7 @@ class QueuedTraits {
 
   constructor(command: Command) {
     const { name, fullName, group, spec, keyed, write, listsKeys } = command;
-    this.runsAtOnce = AT_ONCE.has(name);
+    this.runsAtOnce = AT_ONCE.has(fullName);
     this.isForbidden = spec.flags.includes('no_multi');
     const isOwn = group === 'pubsub' ? !command.publishes : group === 'connection' && !ANYWHERE.has(name);
     const isAcl = fullName.startsWith('acl|');

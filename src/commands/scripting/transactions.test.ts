@@ -53,3 +53,8 @@ test('DBSIZE: all keys, while the journal is still being replayed', () =>
     assert.ok(at.server!.keys.partitionsToReplay > 0);
     assert.deepEqual(await run('MULTI', 'INCR n', 'DBSIZE', 'EXEC'), [6, 501]);
   }));
+
+test('a subcommand is queued, although a command of the same name runs at once', () =>
+  play(async (_, __, run) => {
+    assert.deepEqual(await run('MULTI', 'SLOWLOG RESET', 'LATENCY RESET', 'HOTKEYS RESET', 'EXEC'), ['OK', 0, 'OK']);
+  }));
