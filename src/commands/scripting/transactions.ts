@@ -12,7 +12,7 @@ import { errorFromText } from '../../base/error-codes.ts';
 import { READ_ONLY_DISK, ReplyError, writesTooMuch } from '../../base/errors.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
-import { ANY_KEY, Transaction, type Watched, widerOf } from '../../session/transaction.ts';
+import { ANY_KEY, Transaction, widerOf } from '../../session/transaction.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { NO_LEAVES } from '../../store/keyspace/database.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
@@ -135,21 +135,10 @@ export function asAllowed(c: CommandContext, part: Argv, isLast: boolean): Argv 
 
 /**
  * Returns true if the transaction must not be forwarded. A forwarded command may be returned and then sent again with
- * its original arguments. By then the transaction may have flushed. At a node before 0.8.0, a run that found more keys
- * may also have changed the version tokens of the watched keys. Neither happens in a key group.
+ * its original arguments. By then the transaction may have flushed, which is possible only without key groups.
  */
-function canNotBeSentTwice(
-  { keys, table }: CommandContext,
-  { reach, commands }: Transaction,
-  watched: Watched[] | null,
-): boolean {
-  if (reach !== ANY_KEY) return false;
-  const { groups } = keys;
-  const isWatching = watched?.every(({ key }) => groups.at(groups.slotOf(key)) === null) ?? false;
-  return commands.some(({ argv }) => {
-    const command = table.resolve(argv)!;
-    return isFlush(command) ? groups.isEmpty : isWatching && (command.usesAnyKey || command.spec.findsKeys);
-  });
+function canNotBeSentTwice({ keys, table }: CommandContext, { reach, commands }: Transaction): boolean {
+  return reach === ANY_KEY && keys.groups.isEmpty && commands.some(({ argv }) => isFlush(table.resolve(argv)!));
 }
 
 /** Combines the queued commands into the arguments of one command. Throws if it may not run. */
@@ -173,7 +162,7 @@ function takeTransaction(c: CommandContext): Argv {
   // Only a group's coordinator can run a transaction on its keys, so INFO then reports on that node.
   const isInGroup = (i: number) => c.keys.groups.at(body.slot(i, c.keys.groups)) !== null;
   const asksHere = transaction.asksNode && !keysOfBody(body, c.table).some(isInGroup);
-  client.routing.mustRunHere = transaction.concernsConnection || asksHere || canNotBeSentTwice(c, transaction, watched);
+  client.routing.mustRunHere = transaction.concernsConnection || asksHere || canNotBeSentTwice(c, transaction);
   client.routing.concernsConnection = transaction.concernsConnection;
   client.routing.seesMore = transaction.seesMore;
   client.routing.reach = transaction.reach;
