@@ -273,7 +273,8 @@ export class Commit {
       if (!asksReplicas) continue;
       replicaSet ??= read;
       let hash = 0;
-      if (hasOneKey && !failed) hash = keys.lastContextHash();
+      // A handler may reply without looking its key up, or may look up others after it, as MOVE does.
+      if (hasOneKey && !failed && !keys.hasFoundOtherThan(db, buf, from, to)) hash = keys.lastContextHash();
       else if (keys.isKnown(db, argv.str(position), slot))
         hash = keys.contextHashOf(db, buf, from, to, slot, !onlyInspects);
       if (opNumber === NO_OPERATION) opNumber = cluster.replicator.beginOperation(read);

@@ -11,7 +11,7 @@
  * (`partial-keys`).
  */
 
-import { textOf } from '../../base/bytes.ts';
+import { compareBytes, textOf } from '../../base/bytes.ts';
 import { WRONG_TYPE } from '../../base/errors.ts';
 import { type HybridClock, msOfHlc } from '../../causality/clock.ts';
 import type { Context } from '../../causality/context.ts';
@@ -311,6 +311,18 @@ export class Keyspace {
     return this.scope.lastRecord !== NOT_PACKED
       ? this.packed.contextHash(this.scope.lastRecord)
       : (this.scope.lastFound?.contextHash() ?? 0);
+  }
+
+  /** Returns true if the latest lookup has found another key than buf[start, end). */
+  hasFoundOtherThan(db: Database, buf: Buffer, start: number, end: number): boolean {
+    const { packed } = this;
+    const { lastRecord: record, lastFound: o } = this.scope;
+    if (record !== NOT_PACKED)
+      return (
+        packed.db(record) !== db.index ||
+        compareBytes(packed.bytes(record), packed.keyStart(record), packed.keyEnd(record), buf, start, end) !== 0
+      );
+    return o !== null && (o.db !== db.index || o.key !== textOf(buf, start, end));
   }
 
   /**
