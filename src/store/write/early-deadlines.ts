@@ -5,7 +5,25 @@
  *
  * A deadline that has survived a concurrent deletion also lacks its key, but must not pass to a new key. So a deadline
  * counts as early only if the key's state shows that a write is missing which the deadline's writer had seen. Some
- * states can result from both kinds of history (docs/internals/CAUSALITY.md, *Deadlines*).
+ * states can result from both kinds of history (docs/internals/CAUSALITY.md, *Deadlines*). No rule is right for both.
+ *
+ * In three such cases a new collection or field starts without the deadline:
+ * - A collection looks empty, and a node other than the deadline's has recently written to it. That write may have been
+ *   a deletion. The same holds after a recent flush.
+ * - A collection looks empty, the missing write is its node's first write to that key, and that node has removed the
+ *   items after it has set the deadline.
+ * - The missing write of a hash field is its node's first write to that hash, and another node has recently written to
+ *   the hash.
+ *
+ * In two cases it gets the deadline:
+ * - This node has deleted a collection, while another node has set its deadline twice, and only the second has arrived.
+ *   The missing write may have been a creation.
+ * - This node has deleted a hash field, while another node has set its deadline, and an earlier write of that
+ *   node to the hash is missing. A restart of the other node can look like a missing write. The same happens if the
+ *   deadline has survived a flush of the field.
+ *
+ * A write or flush is recent until all nodes have been in contact for a minute after it. The write that has created the
+ * key does not count, because it can't have deleted anything.
  */
 
 import { CATCH_UP_MS, UNNOTICED_MS } from '../../base/limits.ts';
