@@ -4,6 +4,12 @@
  *
  * Each node parses the arguments for itself, and the rows of the first stage travel without their names. So all nodes
  * must make the same plan, and a change to the first stage or its slots needs new `rules` (`services/search/messages`).
+ *
+ * A plan may have some things that Redis refuses:
+ * - a second `SORTBY`, or one by a property that is made only after a `LIMIT`, which then begins a step of its own;
+ * - a field that is not `SORTABLE` in an expression without `LOAD`, and any field of a hash after `LOAD *`;
+ * - a property without its `@` in `GROUPBY` and `SORTBY`, a property twice in `GROUPBY`, and `LIMIT 5 0`;
+ * - options such as `VERBATIM` after the steps.
  */
 
 import type { Allowance } from '../../base/budget.ts';

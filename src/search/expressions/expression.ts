@@ -1,4 +1,9 @@
-/** Parses the expressions of `APPLY` and `FILTER` into functions of a row (`evaluation.ts`), by precedence climbing. */
+/**
+ * Parses the expressions of `APPLY` and `FILTER` into functions of a row (`evaluation.ts`), by precedence climbing.
+ *
+ * Unlike Redis, the parser accepts `@n-1`, `-@n`, `.5`, `1 < 2 < 3`, `null` in lower case, `$parameter`, and `.` and
+ * `$` in a property's name.
+ */
 import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { notBuilt, shown } from '../core/arguments.ts';

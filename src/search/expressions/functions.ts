@@ -1,6 +1,8 @@
 /**
  * The functions that an expression may call. A function gives null if it fails (`evaluation.ts`). Not every argument of
  * the wrong type makes it fail: as in Redis, the functions of numbers then give NaN, and those of times give `NIL`.
+ *
+ * Where Redis refuses a number in place of a text or the reverse, as in `strlen(12)`, the argument is converted.
  */
 import { ReplyError } from '../../base/errors.ts';
 import { metersBetween } from '../core/distances.ts';

@@ -4,6 +4,10 @@
  * From dialect 2 on, `-` and `@field:` apply to one term, and `|` has the lowest precedence. In dialect 1 a sequence of
  * words is one term, and `|` binds tighter than a blank. Redis does not document how far `-`, `~` and `@field:` extend
  * in dialect 1, so a query whose meaning depends on that is refused.
+ *
+ * The parser accepts some queries that Redis refuses: a `*` beside other terms, several terms before `=>[KNN ...]`, a
+ * dot in a field's name, and a range whose bounds are reversed. In dialect 1 it also accepts operators in a phrase and
+ * quoted tags. Unlike in Redis, a list of tags there ends at its one `}`, and a bound such as `.5` keeps its point.
  */
 
 import type { Allowance } from '../../base/budget.ts';

@@ -1,7 +1,7 @@
 /**
  * The lexer of search queries: which characters form a word, a number, a parameter or a quoted text, and which only
  * separate them. All other characters are operators, which the parser reads itself. The rules are those of Redis, and
- * docs/reference/COMPATIBILITY.md#characters-in-queries has those that may surprise users.
+ * docs/SEARCH.md#characters-in-queries has those that may surprise users.
  */
 import { ESCAPABLE, withoutEscapes, wordsOf } from '../core/words.ts';
 
