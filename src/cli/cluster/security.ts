@@ -1,6 +1,6 @@
 /**
  * Finds certificates that expire, and tells how far a change of the secret, of TLS or of the certificate authority has
- * got (docs/reference/OPERATING-CORNERS.md). Such a change is a warning until it is finished, so it never holds up a
+ * got (docs/SECURITY.md#changes-node-by-node). Such a change is a warning until it is finished, so it never holds up a
  * rolling restart.
  */
 import { groupBy } from '../../base/lists.ts';

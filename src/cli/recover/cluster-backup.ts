@@ -6,6 +6,15 @@
  * and then seal their backups together, so that the backups show nearly the same moment. A write that is moving from
  * one node to another could be missed at both. So during the sealing no partition may move, and no fallback node may
  * hand over the writes that it held when the backup began.
+ *
+ * Each member gets these subcommands of `DYNAMO DOWNLOAD`, on one connection:
+ *
+ * 1. `BEGIN` starts to copy the rows into `backup-to-download-*` in the data directory.
+ * 2. `STATUS` replies `copying`, `copied`, `sealing`, `sealed`, or an error. The tool waits until all reply `copied`.
+ * 3. `SEAL` adds the journal up to this moment, and the checksums. The tool then waits for `sealed`.
+ * 4. `READ file offset` returns a piece of `gramme-backup.sha256`, or of a file that is listed there. At the end of the
+ *    file it returns nothing.
+ * 5. `END` removes the copy.
  */
 import { createHash, type Hash } from 'node:crypto';
 import * as fs from 'node:fs';

@@ -16,6 +16,11 @@
  *
  * A written value replaces nothing. For a string it becomes a sibling, by a DSET without a context; clients see it with
  * DGET and resolve it. For a collection it is an item that does not exist there (`item-kinds`).
+ *
+ * Each line of the output describes one key, with `siblings` for a string and `items` for a collection. Their field
+ * `cluster` has the outcome. Bytes that are not UTF-8 are printed as `{"base64": "..."}`. A JSON document is a single
+ * item, its text, and so is a Bloom filter, its `DUMP`. A stream has one more item, with `lastId` and `groups`, if it
+ * is empty, has consumer groups, or has lost its last entry.
  */
 import * as fs from 'node:fs';
 import { ACTOR_BYTES, actorNumber } from '../../causality/actors.ts';
