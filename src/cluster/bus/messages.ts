@@ -1,7 +1,37 @@
 /**
  * The numeric codes of the messages on the cluster bus, and of the operations and flags inside REPLICATE and ACK
- * frames. They are part of the wire protocol, and docs/internals/BUS.md names their encoders. This file also defines
- * which kinds of messages must not overtake one another.
+ * frames. They are part of the wire protocol (docs/internals/BUS.md). This file also defines which kinds of messages
+ * must not overtake one another. These files define the payloads:
+ *
+ *     cluster/replication/replicate-frame     REPLICATE, REPLICATE_UNAWAITED
+ *     cluster/replication/ack-sender          ACK
+ *     server/forwarding/forward-frame         FORWARD, FORWARD_IN_ORDER, FORWARD_TO_GROUP
+ *     server/forwarding/receiver              FORWARDED, FORWARDED_EARLY, PUBLISHES
+ *     cluster/replication/key-fetcher         FETCH, FETCHED
+ *     cluster/replication/state-transfer      STATES, STATES_TAKEN
+ *     cluster/membership/gossip               GOSSIP
+ *     cluster/membership/membership           RING, RING_NAME
+ *     cluster/bus/peers                       PING, PONG
+ *     cluster/repair/merkle-exchange          EXCHANGE
+ *     cluster/bus/rpc                         CALL, ANSWER
+ *     cluster/repair/partition-transfer       CONFIRM
+ *     services/keyspace/flushes               FLOORS
+ *     cluster/leases/protocol                 ASK_LEASE, LEASE_GRANTED, PIN, PINNED, RETURN, RECALL
+ *     services/pubsub/pubsub                  PUBLISHED
+ *     server/execution/waiters                AWAIT, WAKE_WAITER
+ *     cluster/readiness/lagging-peers         LAGGING
+ *     services/pubsub/invalidation            CHANGED
+ *     cluster/replication/single-coordinator  LEADS
+ *     cluster/bus/watch-list                  ROLL_CALL
+ *     cluster/consensus/encoding              GROUP
+ *     cluster/list-peers                      GROUP_LIST
+ *     cluster/outdated-files                  STAMPS
+ *     services/pubsub/delivery-acks           ASK_DELIVERED, DELIVERED
+ *
+ * `sites/messages` has the kinds 56 to 58. These numbers have no meaning in versions 9 to 11, but some had one earlier:
+ * - The kinds 26, 29, 30 and 37 to 40.
+ * - The RPCs 4, 9, 10, 22, 28, 32 and 35.
+ * - The flags 2 and 4 of FORWARD, and the flag 1 of FETCH.
  */
 
 /** Carries a coordinator's writes and key comparisons of one tick (one turn of the event loop) to a replica. */
@@ -23,9 +53,17 @@ export const FETCHED = 21;
  */
 export const STATES = 22;
 export const STATES_TAKEN = 23;
+/**
+ * Carries one of the up to three messages of a round of gossip: a digest of the sender's entries, an answer with the
+ * entries that the sender lacks and the ids that the receiver wants, and then those entries.
+ */
 export const GOSSIP = 24;
 /** Carries the ring's layout, and lists the partitions that their former home replicas still serve. */
 export const RING = 25;
+/**
+ * PING and PONG are the heartbeats. Unlike the control frames of the same names, they measure latency and carry the
+ * peer's clock, which the deadlines of forwarded commands need.
+ */
 export const PING = 27;
 export const PONG = 28;
 /** Carries one step of the Merkle tree exchange by which two replicas compare a partition (anti-entropy). */
@@ -65,7 +103,10 @@ export const OP_LOOK = 0x20;
 /** Flags a write to a fallback node (hinted handoff). The id of the unreachable home replica follows. */
 export const OP_HINT = 0x80;
 
-/** Flags a write that was made by a forwarded command. The command's id and its reply follow. */
+/**
+ * Flags the first write of a forwarded command. The command's id and its reply follow. The reply is left out if the
+ * command's keys have different home replicas.
+ */
 export const OP_REQUEST = 0x40;
 /**
  * Flags a write whose command the receiver itself has forwarded. Once the receiver has applied the write, it can reply

@@ -5,6 +5,9 @@
  * can't be left to a sync mark, which a power cut may take back. The value `syncing` is stored in one transaction with
  * the identity, and names the identity's checksum. Every start changes the identity, so the value becomes void when a
  * release up to 0.8.0 runs on the directory.
+ *
+ * A change to `appendfsync always` first fsyncs the journal, and then stores `syncing`. A change from `always` first
+ * stores the value, and then stops the fsyncs.
  */
 import { crc32 } from 'node:zlib';
 import { confirmed, DATA, type DataFiles, type Handle, isCorrupt, JOURNAL, NODE } from './files.ts';
