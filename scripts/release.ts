@@ -22,7 +22,7 @@ const step = (what: string) => console.log(`\nrelease: ${what}`);
 
 /** Returns the new text of each file that holds the version. Throws if the release can't be made. */
 function editsFor(version: string): Map<string, string> {
-  const edits = new Map([[CHANGELOG, withRelease(read(CHANGELOG), version)]]);
+  const edits = new Map([[CHANGELOG, withRelease(read(CHANGELOG), version, new Date())]]);
   for (const file of Object.keys(PLACES)) {
     if (versionsIn(file, read(file)).length === 0)
       throw new Error(`${file} holds no version; mend the list in scripts/release/versions.ts`);

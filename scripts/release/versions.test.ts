@@ -45,10 +45,12 @@ test("the changelog has the package's version, and calls no earlier one unreleas
   assert.ok([sections[0], sections.find(({ isReleased }) => isReleased)].some((x) => x?.version === VERSION));
 });
 
-test('a release marks the first section of the changelog, and refuses any other', () => {
-  const changelog = (first: string, second = '0.9.0') => `# Changelog\n\n## ${first}\n\n## ${second}\n\nOld.\n`;
+test('a release dates the first section of the changelog, and refuses any other', () => {
+  const changelog = (first: string, second = '0.9.0 (2027-01-03)') =>
+    `# Changelog\n\n## ${first}\n\n## ${second}\n\nOld.\n`;
   const waiting = changelog('0.10.0 (unreleased)\n\nNew.');
-  assert.equal(withRelease(waiting, '0.10.0'), changelog('0.10.0\n\nNew.'));
+  const now = new Date('2027-02-01T23:30:00Z');
+  assert.equal(withRelease(waiting, '0.10.0', now), changelog('0.10.0 (2027-02-01)\n\nNew.'));
   for (const [text, version, error] of [
     [waiting, 'v0.10.0', /no version/],
     [waiting, '0.11.0', /first section/],
@@ -57,6 +59,7 @@ test('a release marks the first section of the changelog, and refuses any other'
     [changelog('0.8.0 (unreleased)\n\nNew.'), '0.8.0', /not later/],
     [changelog('0.10.0 (unreleased)\n\nNew.', '0.9.0 (unreleased)'), '0.10.0', /says unreleased/],
     [changelog('Unreleased\n\nNew.'), '0.10.0', /is neither/],
+    [changelog('0.10.0 (unreleased)\n\nNew.', '0.9.0'), '0.10.0', /is neither/],
   ] as const)
-    assert.throws(() => withRelease(text, version), error);
+    assert.throws(() => withRelease(text, version, now), error);
 });

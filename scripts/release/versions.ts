@@ -15,9 +15,10 @@ export const PLACES: Record<string, RegExp> = {
 };
 
 export const CHANGELOG = 'CHANGELOG.md';
-const UNRELEASED = ' (unreleased)';
+const UNRELEASED = 'unreleased';
 const NUMBER = '(?:0|[1-9]\\d*)';
 const VERSION = `${NUMBER}\\.${NUMBER}\\.${NUMBER}`;
+const HEADING = new RegExp(`^(${VERSION}) \\((${UNRELEASED}|\\d{4}-\\d\\d-\\d\\d)\\)$`);
 
 const versionPattern = (file: string) => new RegExp(`(?<=${PLACES[file].source})${VERSION}`, 'gm');
 
@@ -40,25 +41,26 @@ export function sectionsOf(changelog: string): Section[] {
   const sections: Section[] = [];
   for (const part of changelog.split(/^## /m).slice(1)) {
     const [heading] = part.split('\n', 1);
-    const version = heading.replace(UNRELEASED, '');
+    const [, version, date] = HEADING.exec(heading) ?? [];
+    const isReleased = date !== UNRELEASED;
     const later = sections.at(-1);
     const refuse = (why: string) => new Error(`the heading "${heading}" of ${CHANGELOG} ${why}`);
-    if (!isVersion(version)) throw refuse(`is neither "X.Y.Z" nor "X.Y.Z${UNRELEASED}"`);
-    if (later && version !== heading) throw refuse(`says unreleased, although ${later.version} follows that version`);
+    if (version === undefined) throw refuse(`is neither "X.Y.Z (YYYY-MM-DD)" nor "X.Y.Z (${UNRELEASED})"`);
+    if (later && !isReleased) throw refuse(`says unreleased, although ${later.version} follows that version`);
     if (later && !isAfter(later.version, version)) throw refuse(`stands below ${later.version}, which is not later`);
-    sections.push({ version, isReleased: version === heading, text: part.slice(heading.length).trim() });
+    sections.push({ version, isReleased, text: part.slice(heading.length).trim() });
   }
   return sections;
 }
 
-/** Returns the changelog with this version marked as released. Throws unless the first section awaits that release. */
-export function withRelease(changelog: string, version: string): string {
+/** Returns the changelog with the release's day, in UTC. Throws unless the first section awaits that release. */
+export function withRelease(changelog: string, version: string, now: Date): string {
   if (!isVersion(version)) throw new Error(`"${version}" is no version of the form X.Y.Z`);
   const sections = sectionsOf(changelog);
-  const heading = `## ${version}${UNRELEASED}`;
+  const heading = `## ${version} (${UNRELEASED})`;
   if (sections.some((section) => section.version === version && section.isReleased))
     throw new Error(`${CHANGELOG} says that ${version} is released already`);
   if (sections[0]?.version !== version) throw new Error(`the first section of ${CHANGELOG} must be "${heading}"`);
   if (sections[0].text === '') throw new Error(`the section "${heading}" of ${CHANGELOG} is empty`);
-  return changelog.replace(heading, `## ${version}`);
+  return changelog.replace(heading, `## ${version} (${now.toISOString().slice(0, 10)})`);
 }
