@@ -2,11 +2,11 @@
  * Compares a cluster of three nodes (N = 3, R = W = 2) with one real redis-server with AOF everysec, on this machine.
  * They take turns, and only the one that is measured is running.
  *
- *   npm run bench:cluster                      everything (some 20 minutes); `npm run build` comes first
+ *   npm run bench:cluster                      everything (some 30 minutes); `npm run build` comes first
  *   npm run bench:cluster -- --quick           a few minutes: fewer requests and keys, one round
  *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join
- *                                              jobs quiet tail scale outage durable
- *   npm run bench:cluster -- --only main       rates, sizes and latency, which make up the page's table "A cluster"
+ *                                              speed jobs quiet tail scale outage durable
+ *   npm run bench:cluster -- --only main       rates, sizes and latency
  *   npm run bench:cluster -- --rounds 5        rounds of the rate rows, and runs of each outage (default 3)
  *   npm run bench:cluster -- --check           exit code 1 when a floor is missed
  *
@@ -22,17 +22,17 @@ import { sleep } from '../compat-tests/harness/waiting.ts';
 import { Crowd, type Stretch } from './bench/crowd.ts';
 import { durableTable } from './bench/durable.ts';
 import { jobsTable } from './bench/jobs.ts';
-import { fill, type Measured, run, type Workload } from './bench/load.ts';
+import { CLIENTS, fill, type Measured, run, spread, type Workload } from './bench/load.ts';
 import { outageTable } from './bench/outage.ts';
 import { paced } from './bench/paced.ts';
 import { quietTable } from './bench/quiet.ts';
 import { scaleTable } from './bench/scale.ts';
 import { endServer, isInstalled, startProcesses, startServer } from './bench/servers.ts';
+import { speedTable } from './bench/speed.ts';
 import { machine, markdown, median, middleRound, type Row, thousands, updatePage, withP99 } from './bench/table.ts';
 import { tailTable } from './bench/tail.ts';
 
 const NODES = 3;
-const CLIENTS = 50;
 const CUT_MS = 10_000;
 const DIVERGENT_KEYS = 10_000;
 const CONVERGE_FLOOR_MS = 5000;
@@ -54,7 +54,7 @@ const { values: flags } = parseArgs({
 });
 const quick = flags.quick;
 const rounds = Number(flags.rounds ?? (quick ? 1 : 3));
-/** The parts that have an opponent. The page has their rows, and the other rows are only printed. */
+/** The parts that `--only main` selects. */
 const MAIN = ['rates', 'sizes', 'latency'];
 const only = flags.only?.split(',').flatMap((name) => (name === 'main' ? MAIN : name)) ?? null;
 const wants = (name: string) => only === null || only.includes(name);
@@ -90,18 +90,6 @@ const STEPS: Step[] = [
   { name: 'HSET of 4 fields -P 16', workload: 'hset', pipeline: 16, floor: 0.15 },
 ];
 const REQUESTS = quick ? 40_000 : 200_000;
-
-/** Runs one workload on all ports at once. The time ends with the slowest. */
-async function spread(ports: readonly number[], { workload, pipeline }: Step, requests: number): Promise<Measured> {
-  const share = { requests: Math.ceil(requests / ports.length), clients: Math.ceil(CLIENTS / ports.length), pipeline };
-  const parts = await Promise.all(ports.map((port) => run(port, workload, share)));
-  const seconds = Math.max(...parts.map((m) => share.requests / m.perSecond));
-  return {
-    perSecond: (share.requests * ports.length) / seconds,
-    p50: Math.max(...parts.map((m) => m.p50)),
-    p99: Math.max(...parts.map((m) => m.p99)),
-  };
-}
 
 /** Runs all workloads on one set of fresh servers, each after its own warm-up. */
 async function allSteps(ports: readonly number[]): Promise<Measured[]> {
@@ -438,6 +426,7 @@ if (wants('converge')) await converge();
 if (wants('faults')) await faults();
 if (wants('split')) await split();
 if (wants('join')) await join();
+if (wants('speed')) showTable('speed', await speedTable(rounds));
 if (wants('jobs')) showTable('jobs', await jobsTable());
 if (wants('quiet')) showTable('quiet', await quietTable(quick ? 3 : 10));
 if (wants('tail')) showTable('tail', await tailTable(quick ? 15 : 40));
@@ -452,8 +441,5 @@ const notes = [
   `${machine()}; redis-benchmark -c ${CLIENTS} -d 100 -r 1000000, the middle of ${rounds} rounds, servers in turn, AOF \`everysec\``,
 ];
 if (rows.length > 0) console.log(`\n${markdown(rows, notes)}`);
-const compared = rows.filter(([, , redis]) => redis !== '');
-if (!quick && MAIN.every(wants) && updatePage(markdown(compared, notes), 'bench:cluster'))
-  console.log('\ndocs/reference/PERFORMANCE.md has the new table');
 for (const m of missed) console.log(`below its floor: ${m}`);
 process.exit(flags.check && missed.length > 0 ? 1 : 0);

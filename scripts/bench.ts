@@ -6,7 +6,7 @@
  *   npm run bench -- --quick            a few minutes: fewer requests, one round, no long runs
  *   npm run bench -- --only set,get     some of: set get incr mix costs sizes always programs collections cold
  *                                       sustained restart idle cluster-costs cold-costs room hit-rate sites json search
- *   npm run bench -- --only main        the parts that make up the page's table "One node"
+ *   npm run bench -- --only main        set get incr mix sizes always programs collections sustained restart idle
  *   npm run bench -- --rounds 5         rounds of the rate rows (default 3)
  *   npm run bench -- --sustained 60     seconds of the sustained run
  *   npm run bench -- --cold-mb 1000     size of the data that doesn't fit into memory
@@ -51,7 +51,7 @@ const sustainedSeconds = Number(flags.sustained ?? (quick ? 6 : 60));
 const burstSeconds = Math.min(5, sustainedSeconds / 2);
 const coldMb = Number(flags['cold-mb'] ?? (quick ? 60 : 1000));
 const restartKeys = Number(flags.keys ?? (quick ? 50_000 : 1_000_000));
-/** The parts of the page's first table. It has only their rows with a ratio, and the other rows are only printed. */
+/** The parts that `--only main` selects. */
 const MAIN = 'set get incr mix sizes always programs collections sustained restart idle'.split(' ');
 const only = flags.only?.split(',').flatMap((name) => (name === 'main' ? MAIN : name)) ?? null;
 const wants = (name: string) => only === null || only.includes(name);
@@ -138,7 +138,7 @@ async function collections(requests: number): Promise<void> {
         }
       const [a, b, ratio] = middleRound(measured.gramme, measured.redis, (m) => m.perSecond);
       ratios.push(ratio);
-      // the page has these commands in the table of costs
+      // the table of costs has these commands
       print(`${test} -P 16, one key`, `${thousands(a.perSecond)}/s`, `${thousands(b.perSecond)}/s`, ratio.toFixed(2));
       floor(test, ratio, COLLECTION_LEAST);
     }
@@ -447,8 +447,5 @@ notes.push(
   `${machine()}; redis-benchmark -c 50 -d 100 -r 1000000, the middle of ${rounds} rounds, servers in turn, AOF \`everysec\` unless said`,
 );
 if (rows.length > 0) console.log(`\n${markdown(rows, notes)}`);
-const compared = rows.filter(([, , , ratio]) => ratio !== '');
-if (!quick && MAIN.every(wants) && updatePage(markdown(compared, notes)))
-  console.log('\ndocs/reference/PERFORMANCE.md has the new table');
 for (const m of missed) console.log(`below its floor: ${m}`);
 process.exit(flags.check && missed.length > 0 ? 1 : 0);

@@ -15,6 +15,7 @@ export const WORKLOADS = {
 } as const;
 export type Workload = keyof typeof WORKLOADS;
 
+export const CLIENTS = 50;
 const MAX_ARGUMENT_BYTES = 100_000;
 
 export interface LoadOptions {
@@ -71,7 +72,13 @@ export const OWN_TESTS =
 
 /** Runs one of these tests unchanged: one key, values of three bytes. */
 export function runOwn(port: number, test: string, requests: number): Promise<Measured> {
-  return once(port, `-t ${test.toLowerCase()}`, { requests, clients: 50, pipeline: 16, keyspace: 0, valueBytes: 3 });
+  return once(port, `-t ${test.toLowerCase()}`, {
+    requests,
+    clients: CLIENTS,
+    pipeline: 16,
+    keyspace: 0,
+    valueBytes: 3,
+  });
 }
 
 /** redis-benchmark replaces `__rand_int__` by one of this many numbers. */
@@ -79,12 +86,12 @@ export const COMMAND_KEYS = 100_000;
 
 /** Runs a single command with 50 clients. Each waits for every reply, or sends several commands at once. */
 export function runCommand(port: number, command: string, requests: number, pipeline = 1): Promise<Measured> {
-  return once(port, command, { requests, clients: 50, pipeline, keyspace: COMMAND_KEYS, valueBytes: 100 });
+  return once(port, command, { requests, clients: CLIENTS, pipeline, keyspace: COMMAND_KEYS, valueBytes: 100 });
 }
 
 /** Runs a workload. If it has several commands, their rates are added. */
 export async function run(port: number, workload: Workload, options: LoadOptions): Promise<Measured> {
-  const all = { clients: 50, pipeline: 1, keyspace: 1_000_000, valueBytes: 100, ...options };
+  const all = { clients: CLIENTS, pipeline: 1, keyspace: 1_000_000, valueBytes: 100, ...options };
   const commands = WORKLOADS[workload];
   const share = {
     ...all,
@@ -97,6 +104,22 @@ export async function run(port: number, workload: Workload, options: LoadOptions
     perSecond: parts.reduce((sum, m) => sum + m.perSecond, 0),
     p50: worst((m) => m.p50),
     p99: worst((m) => m.p99),
+  };
+}
+
+/** Runs one workload on all ports at once. The time ends with the slowest. */
+export async function spread(
+  ports: readonly number[],
+  { workload, pipeline }: { workload: Workload; pipeline: number },
+  requests: number,
+): Promise<Measured> {
+  const share = { requests: Math.ceil(requests / ports.length), clients: Math.ceil(CLIENTS / ports.length), pipeline };
+  const parts = await Promise.all(ports.map((port) => run(port, workload, share)));
+  const seconds = Math.max(...parts.map((m) => share.requests / m.perSecond));
+  return {
+    perSecond: (share.requests * ports.length) / seconds,
+    p50: Math.max(...parts.map((m) => m.p50)),
+    p99: Math.max(...parts.map((m) => m.p99)),
   };
 }
 

@@ -12,6 +12,8 @@ const READ = "return redis.call('get', KEYS[1])";
 const RELEASE = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 /** How many times slower jobs are than commands. */
 const COMMANDS_A_JOB = 50;
+/** The jobs that all workers together do at a time. */
+const CONCURRENCY = 50;
 
 function script(source: string, ...args: string[]): Measure {
   return async (port, requests) => {
@@ -46,17 +48,21 @@ async function jobs(port: number, requests: number): Promise<number> {
   return someJobs(port, count);
 }
 
-/** Adds jobs and does them. Returns their rate per second. */
-export async function someJobs(port: number, count: number): Promise<number> {
+/** Adds jobs at one port, and does them with a worker at each of `workerPorts`. Returns their rate per second. */
+export async function someJobs(port: number, count: number, workerPorts: readonly number[] = [port]): Promise<number> {
   const connection = { host: '127.0.0.1', port, maxRetriesPerRequest: null };
   const queue = new Queue('bench', { connection });
   let done = 0;
   const began = performance.now();
-  await new Promise<void>((resolve) => {
-    const worker = new Worker('bench', async () => {}, { connection, concurrency: 50 });
-    worker.on('completed', () => {
-      if (++done === count) void worker.close().then(resolve);
-    });
+  await new Promise((resolve) => {
+    const concurrency = Math.ceil(CONCURRENCY / workerPorts.length);
+    const workers = workerPorts.map(
+      (at) => new Worker('bench', async () => {}, { connection: { ...connection, port: at }, concurrency }),
+    );
+    for (const worker of workers)
+      worker.on('completed', () => {
+        if (++done === count) resolve(Promise.all(workers.map((each) => each.close())));
+      });
     void queue.addBulk(Array.from({ length: count }, (_, n) => ({ name: 'job', data: { n } })));
   });
   const seconds = (performance.now() - began) / 1000;

@@ -42,16 +42,15 @@ export function machine(): string {
   return `${new Date().toISOString().slice(0, 10)}, ${cpus().length} x ${model.trim()}, ${Math.round(totalmem() / 2 ** 30)} GB, Node ${process.version}`;
 }
 
-/** Replaces the text between a table's markers. Returns false if the page does not have this table. */
-export function updatePage(text: string, table = 'bench'): boolean {
-  if (!existsSync(PAGE)) return false;
+/** Replaces the text between a table's markers, if the page has this table. */
+export function updatePage(text: string, table: string): void {
+  if (!existsSync(PAGE)) return;
   const page = readFileSync(PAGE, 'utf8');
   const begin = `<!-- ${table}:begin -->`;
   const end = `<!-- ${table}:end -->`;
   const block = `${begin}\n${text}\n${end}`;
   const from = page.indexOf(begin);
   const to = page.indexOf(end);
-  if (from < 0 || to < from) return false;
+  if (from < 0 || to < from) return;
   writeFileSync(PAGE, page.slice(0, from) + block + page.slice(to + end.length));
-  return true;
 }
