@@ -1,6 +1,10 @@
 /**
  * More data than memory: the processor time of the whole server, and the bytes that it reads, for each operation.
  * Strings are measured beside Kvrocks where that is installed.
+ *
+ * The time includes the later write to `data.db`. A read goes to another thread and back, and its command runs twice,
+ * because the first run finds that the key is not in memory. A write goes to the journal and to `data.db`, and reads
+ * the value that it replaces. Kvrocks only appends, while SQLite changes pages all over the file.
  */
 import { statSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,6 +1,11 @@
 /**
  * Measures rates at an equal promise: a write counts when it is on the disks of two servers. Gramme keeps that promise
  * in the durable profile and in a group. A primary with two replicas keeps it if the client waits with `WAITAOF`.
+ *
+ * The primary and its replicas have `appendfsync always`, and their clients send `WAITAOF 1 1 0` behind each write or
+ * pipeline, without a further round trip. Gramme's clients are spread over the nodes. The three kinds of writes take
+ * turns after a warm-up, and the latency is that of a whole pipeline. No row has a single client, because its `WAITAOF`
+ * may wait a second for a replica's next report.
  */
 import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
 import { startPeers } from './cluster-costs.ts';

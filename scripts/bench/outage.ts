@@ -4,6 +4,11 @@
  *
  * Each run has fresh servers, because a Sentinel that has been frozen, or has just led a failover, holds back for a
  * while. The systems run side by side and in step, so that no start of a process falls into another system's outage.
+ *
+ * A fault strikes the client's node, which in Gramme is also the lead, together with the Sentinel of that machine. A
+ * cut silently drops the traffic to the other two machines, while the client still reaches all. The client stops
+ * writing before the fault ends. Gramme's list is read after the node has returned, and Valkey's at the primary that
+ * the other Sentinels name.
  */
 import { Redis } from 'ioredis';
 import { HOST } from '../../compat-tests/harness/clients.ts';

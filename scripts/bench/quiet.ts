@@ -1,4 +1,10 @@
-/** The processor time of a cluster that has little to do, beside a primary with two replicas. */
+/**
+ * The processor time of a cluster that has little to do, beside a primary with two replicas.
+ *
+ * An idle node wakes about 40 times a second, which is about a third of its figure. The rest is spent once, by the full
+ * garbage collections in the first 20 s after a load. A single command wakes a node four times in all, and mostly runs
+ * code that is too rare to be optimized or to stay in the processor's cache.
+ */
 import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { startPeers } from './cluster-costs.ts';
 import { paced } from './paced.ts';

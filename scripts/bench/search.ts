@@ -1,4 +1,11 @@
-/** What an index costs at one node: memory, time for each write and at a start, and queries among many documents. */
+/**
+ * What an index costs at one node: memory, time for each write and at a start, and queries among many documents.
+ *
+ * The time of a query is a median, as one client sees it. The rows on vectors use a second server and the cosine
+ * distance. The vectors resemble embeddings: they have 384 dimensions, but only 24 degrees of freedom. The last row
+ * searches a graph of `usearch` in this process, with the same `M` and `EF_CONSTRUCTION`, but with the library's
+ * default breadth of search. The two graphs take turns.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
 import { requireUsearch } from '../../src/platform/vectors/usearch.ts';

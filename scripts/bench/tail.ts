@@ -1,4 +1,9 @@
-/** The slowest replies under a modest, fixed load: in calm, and while a node restarts or joins. */
+/**
+ * The slowest replies under a modest, fixed load: in calm, and while a node restarts or joins.
+ *
+ * Commands are sent on schedule (`paced.ts`). A join or restart makes V8 compile for some seconds at every node, and on
+ * a small machine commands then wait for a core. `src/platform/os/compiler.ts` keeps that short.
+ */
 import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { startPeers } from './cluster-costs.ts';
 import { type Paced, paced } from './paced.ts';
