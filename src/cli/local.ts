@@ -19,7 +19,7 @@ import { UsageError } from './client/usage-error.ts';
 import { areGroupsSettled } from './cluster/groups.ts';
 import { LocalSites } from './local-sites.ts';
 
-const MAX_NODES = 64;
+export const MAX_NODES = 64;
 const POLL_MS = 100;
 const LOOK_MS = 300;
 /** How long servers have to stop before they are killed, in ms. */

@@ -3,7 +3,7 @@ import { GrammeError } from '../base/errors.ts';
 import { siteNames } from '../cli/local-sites.ts';
 import type { ClusterShape } from '../index.ts';
 
-const MAX_NODES = 16;
+export const MAX_NODES = 16;
 const USUAL_NODES = 3;
 
 /** The site of each node; '' without sites. Throws CONFIG. */

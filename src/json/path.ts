@@ -7,9 +7,9 @@ import { OwnError, ReplyError } from '../base/errors.ts';
 import { canonical } from './scanner.ts';
 import { quote } from './text.ts';
 
-const MAX_PATH_BYTES = 64 * 1024;
+export const MAX_PATH_BYTES = 64 * 1024;
 /** Filters and parentheses within one another. */
-const MAX_NESTING = 32;
+export const MAX_NESTING = 32;
 
 export type Selector =
   /** A canonical string. */

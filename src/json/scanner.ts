@@ -26,7 +26,7 @@ import {
 export const MAX_LEVELS = 128;
 export const TOO_DEEP = new ReplyError(`ERR recursion limit exceeded: a document has at most ${MAX_LEVELS} levels`);
 /** Members of one object in one text. */
-const MAX_NAMES = 10_000_000;
+export const MAX_NAMES = 10_000_000;
 /** Bytes of text that are scanned in one time slice. */
 export const SLICE_BYTES = 32 * 1024;
 /** Up to this many names are compared one by one. */

@@ -10,19 +10,19 @@ import { type Comparison, isStatic, type Operand, type Selector, type Step, type
 import { compare, isArray, isContainer, isEqual, isObject, isString, unquote } from './text.ts';
 
 /** A command's paths may visit this many values, plus a further allowance for each byte of the document. */
-const FREE_VISITS = 200_000;
+export const FREE_VISITS = 200_000;
 const VISITS_PER_BYTE = 1.25;
 /** This many steps of filters take one visit from that allowance. A step is a part of a filter or a compared pair. */
 const FILTER_STEPS_PER_VISIT = 8;
 /** Most visits and steps of filters that a command's paths may take together, however large the document is. */
-const MAX_WORK = 5_000_000;
+export const MAX_WORK = 5_000_000;
 /** Reading this much text counts as a visit. */
 const VISIT_BYTES = 64;
 const SHORT_VALUE_BYTES = 8;
 const SLICE_VISITS = 2048;
-const MAX_MATCHES = 1_000_000;
+export const MAX_MATCHES = 1_000_000;
 /** A pattern of `=~`: its length, and that of its program, which grows with repeats. */
-const MAX_PATTERN_BYTES = 1024;
+export const MAX_PATTERN_BYTES = 1024;
 const MAX_PATTERN_INSTRUCTIONS = 4096;
 /** Compiling one counts as this many visits. */
 const PATTERN_VISITS = 200;

@@ -483,4 +483,4 @@ export class Cjson {
 }
 
 /** The deepest nesting that is encoded, even if `encode_max_depth` is higher. */
-const MAX_DEPTH = 2000;
+export const MAX_DEPTH = 2000;

@@ -3,9 +3,9 @@ import { BOOLEAN, type HostFunction, MAX_INT, type Machine, NUMBER, STRING, TABL
 import type { Output } from './output.ts';
 
 /** A table nested deeper than this is written as nil, as there may be a cycle. */
-const MAX_NESTING = 16;
+export const MAX_NESTING = 16;
 /** The deepest nesting that is read. Redis stops at the end of Lua's stack, at about 4000. */
-const MAX_READ_NESTING = 1000;
+export const MAX_READ_NESTING = 1000;
 
 export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFunction> {
   const { ex } = m;

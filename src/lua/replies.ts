@@ -7,7 +7,7 @@ import { BOOLEAN, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
 import { toInt64 } from './numbers.ts';
 
 /** The deepest nesting of tables in a reply. Redis stops at the end of Lua's stack. */
-const MAX_NESTING = 1000;
+export const MAX_NESTING = 1000;
 
 // These are the first bytes of the types of RESP.
 const SIMPLE = 43;

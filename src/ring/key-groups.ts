@@ -15,7 +15,7 @@ import { SLOTS, slotOf, slotOfBytes } from './slots.ts';
 
 export const MAX_GROUPS = 64;
 /** A command can't make the list's text longer than this, because the members exchange the whole list. */
-const MAX_LIST_BYTES = 64 * 1024;
+export const MAX_LIST_BYTES = 64 * 1024;
 /** In the directive's text, `BETWEEN` separates two groups, and the prefix `ALL_KEYS` matches every key. */
 const BETWEEN = ';';
 const ALL_KEYS = '*';

@@ -21,14 +21,14 @@ import { fewerPartitions } from '../store/memory/shard.ts';
 
 const MB = 1024 * 1024;
 /** The memory that the program needs without any keys or clients, in bytes. */
-const OWN_BYTES = 128 * MB;
+export const OWN_BYTES = 128 * MB;
 /**
  * The share of the memory beyond `OWN_BYTES` that is budgeted for keys. Keys can use 1.5 times their budget while
  * writes arrive faster than the disk stores them.
  */
-const KEYS_SHARE = 1 / 3;
+export const KEYS_SHARE = 1 / 3;
 /** The share of V8's heap limit that keys may use. The margin is large because reaching the limit ends the process. */
-const HEAP_SHARE = 1 / 2;
+export const HEAP_SHARE = 1 / 2;
 /** The smallest useful budget for keys, in bytes. */
 const MIN_KEYS_BYTES = 16 * MB;
 /** If the budget for keys is below this many bytes, the heap is kept close to the size of its live data. */
@@ -42,17 +42,17 @@ const CACHE_SHARE = 1 / 8;
 const MAX_CACHE_BYTES = 32 * MB;
 const MIN_CACHE_BYTES = 8 * MB;
 /** The share of the total memory that one command's reply may use. A reply exists twice while its buffer grows. */
-const REPLY_SHARE = 1 / 8;
+export const REPLY_SHARE = 1 / 8;
 /**
  * The upper limit for one reply, in bytes, because no other client is served while a reply is built. A reply that
  * consists of a single value is exempt.
  */
-const MAX_REPLY_BYTES = 256 * MB;
-const MIN_REPLY_BYTES = 32 * MB;
+export const MAX_REPLY_BYTES = 256 * MB;
+export const MIN_REPLY_BYTES = 32 * MB;
 /** The share of the total memory for each queue of data for one peer. A write waits in two queues for each replica. */
-const QUEUE_SHARE = 1 / 32;
+export const QUEUE_SHARE = 1 / 32;
 /** The share of the total memory above which a value is huge (`store/keyspace/key-accounts.ts`). */
-const HUGE_SHARE = 1 / 128;
+export const HUGE_SHARE = 1 / 128;
 
 export interface MemoryPlan {
   /** The budget for keys, in bytes. `objects` is the budget for keys that are stored as objects on the heap. */
@@ -84,13 +84,13 @@ export interface MemoryPlan {
 }
 
 /** The share of the total memory for clients' input and output buffers, unless `maxmemory-clients` is set. */
-const CLIENTS_SHARE = 1 / 4;
+export const CLIENTS_SHARE = 1 / 4;
 /** The lower limit for the default budget of all clients' buffers, in bytes. */
-const MIN_CLIENTS_BYTES = 64 * MB;
+export const MIN_CLIENTS_BYTES = 64 * MB;
 
 /** The share of the total memory, and of V8's heap limit, that each table which can't move to disk may use. */
-const TABLE_SHARE = 1 / 16;
-const TABLE_HEAP_SHARE = 1 / 8;
+export const TABLE_SHARE = 1 / 16;
+export const TABLE_HEAP_SHARE = 1 / 8;
 
 type Sizes = Pick<Host, 'heapLimitBytes' | 'totalMemoryBytes'>;
 

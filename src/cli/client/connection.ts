@@ -31,7 +31,7 @@ const OVERDUE_MS = 3000;
 export const FROZEN_MS = 10_000;
 
 /** `unlessSilent` gives up when a server owes a reply, and has neither sent nor taken a byte for this many ms. */
-const SILENT_MS = 60_000;
+export const SILENT_MS = 60_000;
 /** The state of the running `unlessSilent`, or null outside of it. */
 let watch: { silence?: Error } | null = null;
 

@@ -15,7 +15,7 @@ import { bytesOfReceipts, type CommandId, type Receipt } from './protocol.ts';
 /** How long a receipt is kept, in ms. */
 export const KEEP_RECEIPTS_MS = 30_000;
 /** The most memory that the receipts of one group may use. */
-const MAX_TABLE_BYTES = tunable('group-receipt-table-bytes', 32 * 1024 * 1024, 512);
+export const MAX_TABLE_BYTES = tunable('group-receipt-table-bytes', 32 * 1024 * 1024, 512);
 /** The lookup index is discarded this long after it was built, in ms. Until then it also retains evicted receipts. */
 const KEEP_INDEX_MS = 2000;
 

@@ -32,7 +32,7 @@ const UNKNOWN: DiskState = { takes: TAKES_ALL, freeBytes: Number.MAX_SAFE_INTEGE
  * The largest share of the free space that one entry may have. An entry is written up to three times: to SQLite's
  * write-ahead log, to `groups.db` and to the journal.
  */
-const ENTRY_SHARE = 1 / 4;
+export const ENTRY_SHARE = 1 / 4;
 /**
  * The largest share of the free space that the whole log may have. It is smaller than `ENTRY_SHARE`, because the log's
  * entries may still need their space when the next entry is accepted.
@@ -43,12 +43,12 @@ const LOG_SHARE = 1 / 16;
  */
 const SMALL_ENTRY_BYTES = 64 * 1024;
 /** The size of the log above which commands wait for entries to leave it, however much disk space is free. */
-const MAX_LOG_BYTES = tunable('group-log-bytes', 64 * 1024 * 1024, 4096);
+export const MAX_LOG_BYTES = tunable('group-log-bytes', 64 * 1024 * 1024, 4096);
 /**
  * The largest share of the default memory for keys that the log may have. An election or a gap sends the whole log in
  * one message, which takes several copies.
  */
-const LOG_MEMORY_SHARE = 1 / 8;
+export const LOG_MEMORY_SHARE = 1 / 8;
 
 /**
  * Returns the state of this node's disk.

@@ -12,7 +12,7 @@ export const LOOKUP_MS = 1000;
 /** How often the seeds' host names are resolved while every seed has a link, in ms. */
 export const LOOKUP_CALM_MS = 5000;
 /** The maximum number of addresses that are dialled for one host name. */
-const MAX_ADDRESSES = 64;
+export const MAX_ADDRESSES = 64;
 
 /** Returns a canonical string for a seed list, which does not depend on order, letter case or duplicates. */
 export function seedsText(seeds: readonly string[]): string {

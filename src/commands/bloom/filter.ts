@@ -37,7 +37,7 @@ import type { CollectionChange } from '../../store/write/collection-change.ts';
 import type { CommandContext } from '../core/command.ts';
 
 /** The most bits that one command may test, and the memory in bytes that a page takes while it is written. */
-const MAX_PROBES = 2 ** 23;
+export const MAX_PROBES = 2 ** 23;
 const WRITTEN_PAGE_BYTES = 256;
 /**
  * A capacity so small that two sites can each fill a layer before they receive each other's writes or detect a network

@@ -10,8 +10,8 @@ import { type Settings, USUAL_SETTINGS } from '../../crdt/collections/bloom-shap
 import type { Argv } from '../../resp/argv.ts';
 import type { CommandContext } from '../core/command.ts';
 
-const MAX_CAPACITY = 2 ** 30;
-const MAX_EXPANSION = 32_768;
+export const MAX_CAPACITY = 2 ** 30;
+export const MAX_EXPANSION = 32_768;
 /** The highest error rate that is used. A higher rate is reduced to this one. */
 const MAX_ERROR = 0.25;
 const MAX_RESERVE_ARGUMENTS = 7;

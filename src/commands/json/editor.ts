@@ -35,7 +35,7 @@ import { type Input, inputOf, scalarInput } from './input.ts';
 import { fieldsBetween } from './places.ts';
 
 /** The most bytes that a path's matches may write in addition to the first match. Each item counts ITEM_BYTES more. */
-const MAX_MULTIPLIED_BYTES = 64 * 1024 * 1024;
+export const MAX_MULTIPLIED_BYTES = 64 * 1024 * 1024;
 const ITEM_BYTES = 256;
 const TOO_MUCH = new OwnError('ERR the path has too many matches for one write; use several commands');
 /**

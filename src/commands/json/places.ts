@@ -14,7 +14,7 @@ import type { Value } from '../../crdt/documents/value.ts';
  * The longest position identifier (place). A place grows by about a byte with each element that is inserted between the
  * two newest elements.
  */
-const MAX_PLACE_BYTES = 4096;
+export const MAX_PLACE_BYTES = 4096;
 const CROWDED = new OwnError('ERR too many elements were inserted at this place; write the array anew with JSON.SET');
 
 /**

@@ -33,7 +33,7 @@ const SLICE_MS = 20;
  * A script whose pause has ended in a restart this many times runs without pauses, like one that has written. A node of
  * a cluster keeps receiving writes, so the script would otherwise restart for ever.
  */
-const MAX_LOST_PAUSES = 3;
+export const MAX_LOST_PAUSES = 3;
 
 /** The commands that a script calls draw from this stream of its seed, and `math.random` from another. */
 const COMMANDS_STREAM = 1;

@@ -15,10 +15,10 @@ import { setOf } from '../core/reply-values.ts';
 import { accessOf, argumentsOf, UNKNOWN_INDEX, withIndex } from './context.ts';
 import { deleteDocuments } from './documents.ts';
 
-const MAX_INDEXES = 200_000;
-const MAX_ALIASES = 200_000;
+export const MAX_INDEXES = 200_000;
+export const MAX_ALIASES = 200_000;
 /** The limit for the arguments of one command, and for the fields that `FT.ALTER` adds to an index in all. */
-const MAX_DEFINITION_BYTES = 64 * 1024;
+export const MAX_DEFINITION_BYTES = 64 * 1024;
 
 // Libraries compare these texts. Redis has the capital letter only in the error of FT.DROPINDEX.
 const EXISTS = new ReplyError('Index already exists');

@@ -17,7 +17,7 @@ import { replyInfo } from './info.ts';
 import { replyHits, rowsReply } from './replies.ts';
 
 /** The limit for all arguments of one command. */
-const MAX_REQUEST_BYTES = 1024 * 1024;
+export const MAX_REQUEST_BYTES = 1024 * 1024;
 
 /** Returns the arguments of `FT.SEARCH` or `FT.AGGREGATE`, with the defaults of this node's directives. */
 function queryOf(c: CommandContext): string[] {

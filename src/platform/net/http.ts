@@ -6,7 +6,7 @@ import type { Page } from '../../ports/pages.ts';
 const PLAIN = 'text/plain; charset=utf-8';
 const METHODS = 'GET, HEAD';
 /** Enough for browsers and a Prometheus or two. Each connection takes one of the process's open files. */
-const MAX_CONNECTIONS = 32;
+export const MAX_CONNECTIONS = 32;
 
 /** A running server of pages. */
 export interface HttpPages {

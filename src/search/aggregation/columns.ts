@@ -29,7 +29,7 @@ import type { Content, Match } from '../query/local-search.ts';
  * does not depend on which node has found a row, or when.
  */
 export const RANK = 0;
-const MAX_PROPERTIES = 4096;
+export const MAX_PROPERTIES = 4096;
 
 export interface Column {
   readonly name: string;

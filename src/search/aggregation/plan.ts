@@ -27,13 +27,13 @@ import { Columns, DocumentColumns } from './columns.ts';
 import { joinPages, MAX_KEYS, type Page, readCount, readLimit, readSortBy, type SortKey } from './pages.ts';
 import { parseReducer, reducerNamed } from './reducers.ts';
 
-const MAX_STEPS = 1024;
+export const MAX_STEPS = 1024;
 const MAX_REDUCER_ARGUMENTS = 8;
 const SCORE_PROPERTY = '__score';
 /** As in Redis, a cursor gives this many rows at a time unless `COUNT` says otherwise. */
 export const CURSOR_ROWS = 1000;
 /** As in Redis, a cursor is deleted when it has not been read for this long, or for a shorter `MAXIDLE`, in ms. */
-const MAX_IDLE_MS = 300_000;
+export const MAX_IDLE_MS = 300_000;
 /** The other options that Redis accepts for `FT.AGGREGATE`, and those that it accepts only for `FT.SEARCH`. */
 const NOT_BUILT =
   `BM25STD_TANH_FACTOR EXPANDER EXPLAINSCORE FORMAT INFIELDS INKEYS NOCONTENT NOSTOPWORDS PAYLOAD WITHPAYLOADS

@@ -24,7 +24,7 @@ import { type Columns, RANK } from './columns.ts';
 import { ExactSum } from './exact-sum.ts';
 
 /** As in Redis, `RANDOM_SAMPLE` takes at most this many values. */
-const MAX_SAMPLE = 1000;
+export const MAX_SAMPLE = 1000;
 /** An estimate of what an entry of a map takes beside its key and value, in bytes. */
 const ENTRY_BYTES = 64;
 /** A large state is saved in pieces of this many values, so that merging one piece does not block the node. */

@@ -4,7 +4,7 @@ import type { Allowance } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
 
 /** The most steps for one document or row, whose work can't be interrupted. A step is about one comparison. */
-const MAX_STEPS_AT_ONCE = 10_000_000;
+export const MAX_STEPS_AT_ONCE = 10_000_000;
 /** A query checks the clock after this many steps. */
 const CLOCK_STEPS = 8192;
 const TOO_COSTLY = new ReplyError('ERR the query needs too much work for one document: use fewer terms');

@@ -13,8 +13,8 @@ import { Evaluation, type Expression } from './evaluation.ts';
 import { FUNCTIONS } from './functions.ts';
 import { COMPARISONS, PRODUCTS, SUMS } from './operators.ts';
 
-const MAX_TOKENS = 4096;
-const MAX_DEPTH = 128;
+export const MAX_TOKENS = 4096;
+export const MAX_DEPTH = 128;
 /** An estimate of what the functions for one token take on the heap, in bytes. */
 const TOKEN_BYTES = 128;
 

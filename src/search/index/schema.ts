@@ -10,9 +10,9 @@ import { lowerCase, STOP_WORDS } from '../core/words.ts';
 import { type ParsedExpression, parseExpression } from '../expressions/expression.ts';
 
 export const MAX_FIELDS = 1024;
-const MAX_PREFIXES = 64;
-const MAX_STOP_WORDS = 1024;
-const MAX_DIMENSIONS = 32_768;
+export const MAX_PREFIXES = 64;
+export const MAX_STOP_WORDS = 1024;
+export const MAX_DIMENSIONS = 32_768;
 const MAX_VECTOR_ARGUMENTS = 32;
 /** Estimates in bytes: a source, each step of its path, a stop word or prefix, and an empty index and its fields. */
 const SOURCE_BYTES = 200;

@@ -8,12 +8,12 @@ import { type Query, QueryParser } from './query.ts';
 import { QueryText } from './query-text.ts';
 import { DEFAULT_SCORER, type ScorerName, scorerNamed } from './scoring.ts';
 
-const MAX_PARAMETERS = 4096;
+export const MAX_PARAMETERS = 4096;
 const DEFAULT_DIALECT = 1;
 const LAST_DIALECT = 4;
 /** How long a node works on a query unless `TIMEOUT` says otherwise, and how long at most, in ms. */
 export const DEFAULT_TIMEOUT_MS = 10_000;
-const MAX_TIMEOUT_MS = 60_000;
+export const MAX_TIMEOUT_MS = 60_000;
 
 /** What a node needs to find the matches of a query. The object keeps state, so it serves only one run. */
 export interface Search extends Query {

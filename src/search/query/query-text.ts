@@ -10,9 +10,9 @@ import { withoutEscapes } from '../core/words.ts';
 import { behindSeparators, isPattern, LATER_LEXICON, type Lexicon, lexiconOf, type Token, tokenAt } from './tokens.ts';
 
 /** A query, with the parameters that it uses for words, tags and numbers. */
-const MAX_QUERY_BYTES = 256 * 1024;
+export const MAX_QUERY_BYTES = 256 * 1024;
 /** Each word counts once, and so does a whole list of tags. */
-const MAX_CONDITIONS = 4096;
+export const MAX_CONDITIONS = 4096;
 /** An estimate of what one condition takes on the heap, in bytes. */
 const CONDITION_BYTES = 1536;
 

@@ -28,7 +28,7 @@ import { QueryWords, similarTo, type TextFields } from './text-conditions.ts';
 import { isPattern, NAME, type Token, wordsOfPhrase } from './tokens.ts';
 import { isWithinRadius, type Knn, type VectorQuery } from './vector-conditions.ts';
 
-const MAX_DEPTH = 128;
+export const MAX_DEPTH = 128;
 /** The most `%` on each side of a fuzzy word. */
 const MAX_EDITS = 3;
 /** An estimate of what one tag of a list takes on the heap beside its text, in bytes. */

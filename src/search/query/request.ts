@@ -23,7 +23,7 @@ import type { VectorQuery } from './vector-conditions.ts';
 
 const DEFAULT_HITS = 10;
 export const MAX_NAMED_KEYS = 10_000;
-const MAX_FILTERS = 1024;
+export const MAX_FILTERS = 1024;
 /** Redis has these options, and Gramme does not. */
 const ABSENT_OPTIONS =
   `BM25STD_TANH_FACTOR EXPANDER EXPLAINSCORE FORMAT HIGHLIGHT INFIELDS NOSTOPWORDS PAYLOAD SUMMARIZE

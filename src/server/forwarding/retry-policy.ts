@@ -8,7 +8,7 @@ import { ANSWER_MS, STALLED_MS } from '../../cluster/consensus/deps.ts';
 import { ELECTION_TIMEOUT_MS } from '../../cluster/consensus/log.ts';
 
 /** How long a command without a coordinator is retried, in ms. A large command gets its transfer time in addition. */
-const COMMAND_TIMEOUT_MS = 5000;
+export const COMMAND_TIMEOUT_MS = 5000;
 /**
  * The time limit for a command that was sent to a coordinator, in ms. It is long because the command itself may be what
  * keeps that node busy.

@@ -20,9 +20,9 @@ import type { Indexes, IndexesDeps } from './indexes.ts';
 import { type Access, type Answer, NO_ANSWER, type Question } from './messages.ts';
 
 /** The rows of aggregations and cursors may fill this share of the heap. */
-const ROWS_HEAP_SHARE = 1 / 8;
+export const ROWS_HEAP_SHARE = 1 / 8;
 /** Those rows and everything else that running queries keep may together fill this share of the heap. */
-const QUERIES_HEAP_SHARE = 1 / 4;
+export const QUERIES_HEAP_SHARE = 1 / 4;
 /** An estimate of what a tag takes in the lists of `FT.TAGVALS`, in bytes. Its text belongs to the index. */
 const TAG_BYTES = 32;
 /** What a hit or a field takes in a reply beside its texts, in bytes. */

@@ -22,12 +22,12 @@ import type { Store } from '../../store/store.ts';
 import { databaseOfId, nameOfId, siblingId } from '../metadata/index-definitions.ts';
 
 /** Indexes may fill this share of the heap, and with their vectors this share of the machine's memory. */
-const HEAP_SHARE = 1 / 4;
-const MEMORY_SHARE = 1 / 4;
+export const HEAP_SHARE = 1 / 4;
+export const MEMORY_SHARE = 1 / 4;
 /** The definitions, with their indexes but without the docs in them, may fill this share of the heap. */
-const DEFINITIONS_HEAP_SHARE = 1 / 8;
+export const DEFINITIONS_HEAP_SHARE = 1 / 8;
 /** The names of the keys that wait to be indexed may fill this share of the heap. */
-const BACKLOG_HEAP_SHARE = 1 / 16;
+export const BACKLOG_HEAP_SHARE = 1 / 16;
 /** The limits are checked whenever all indexes together have grown by this many bytes. */
 const CHECK_BYTES = 256 * 1024;
 /** A query rebuilds an index that did not fit into memory, but only after this long, in ms. */

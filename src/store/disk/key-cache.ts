@@ -36,7 +36,7 @@ import { Unloader } from './unloader.ts';
 /** The most keys that one query reads. */
 const FETCH_KEYS = tunable('load-keys', 4096, 1);
 /** What one command needs at once may exceed the limit for keys on the heap by this factor. */
-const LOAD_FACTOR = 1.5;
+export const LOAD_FACTOR = 1.5;
 
 /** A partial key with a damaged leaf waits for its checkpoint at most this many times, for this many ms each. */
 const CHECKPOINT_WAITS = 250;

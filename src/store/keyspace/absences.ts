@@ -19,7 +19,7 @@ import type { Keyspace } from './keyspace.ts';
 /** The memory that an absence takes beside its key's name, in bytes. */
 export const ABSENCE_BYTES = 200;
 /** The most memory for idle absences, in bytes. */
-const IDLE_BYTES = tunable('idle-absence-bytes', 4 * 1024 * 1024, 64 * 1024);
+export const IDLE_BYTES = tunable('idle-absence-bytes', 4 * 1024 * 1024, 64 * 1024);
 /** An idle absence is discarded after this many seconds. */
 const IDLE_SECONDS = 300;
 /** The absences of one large transaction may exceed IDLE_BYTES for this many seconds, while its `EXEC` waits. */

@@ -29,7 +29,7 @@ export const UNLIMITED = Number.POSITIVE_INFINITY;
  * The measured multiple of its size that storing a collection takes, with its source and journal record. Lists and
  * streams have `full` leaves, and other types have `split` ones. A node with peers also holds what it has `sent`.
  */
-const COPIES = { full: 4, split: 6.5, sent: 5 };
+export const COPIES = { full: 4, split: 6.5, sent: 5 };
 /** Fields of up to this average length always fit into a directory, together with a leaf's numbers and a score. */
 const LISTED_FIELD_BYTES = MAX_DIRECTORY_LEAF_BYTES - 20;
 
