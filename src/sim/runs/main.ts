@@ -12,6 +12,7 @@ import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS } from '../faults/nemesis
 import { runOperators } from '../faults/operators.ts';
 import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
+import { playWaitScene, WAIT_SCENES } from './wait-scenes.ts';
 import { startWatchdog } from './watchdog.ts';
 
 const USAGE = `Usage: npm run sim -- (--seed N | --seeds A-B) [--nodes M,... | --sites M,M,... ...] [--seconds S]
@@ -20,6 +21,7 @@ const USAGE = `Usage: npm run sim -- (--seed N | --seeds A-B) [--nodes M,... | -
          [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE]
          [--jobs SHARE] [--groups SHARE] [--json SHARE] [--trace] [--history KEY] [--reached]
        npm run sim -- --operators ACTIONS (--seed N | --seeds A-B) [--regroup] [--trace]
+       npm run sim -- --wait-scenes (--seed N | --seeds A-B) [--trace] [--reached]
 Faults: ${NAMED_FAULTS.join(' ')}
 Features:
 ${Object.entries(FEATURES)
@@ -44,6 +46,7 @@ interface Asked {
   nodes: RunOptions['nodes'][];
   wishes: Wishes;
   operators: number | null;
+  playsWaitScenes: boolean;
   trace: boolean;
   history: string | null;
   /** True if the limits that no run has reached, and the counts of waits, are to be listed. */
@@ -59,6 +62,7 @@ function read(argv: string[]): Asked | null {
       ...{ faults: text, features: text, limits: text, strict: flag, linearizable: flag, mixed: flag, parts: text },
       ...{ direct: text, bursts: text, multi: text, json: text, transfers: text, messages: text, jobs: text },
       ...{ groups: text, regroup: flag, operators: text, trace: flag, history: text, reached: flag },
+      'wait-scenes': flag,
     },
   });
   const range = /^(\d+)(?:-(\d+))?$/.exec(values.seeds ?? values.seed ?? '');
@@ -90,6 +94,7 @@ function read(argv: string[]): Asked | null {
     nodes: sites ?? values.nodes?.split(',').map(Number) ?? [],
     wishes,
     operators: values.operators === undefined ? null : Number(values.operators),
+    playsWaitScenes: values['wait-scenes'],
     trace: values.trace,
     history: values.history ?? null,
     listsLimits: values.reached,
@@ -155,6 +160,12 @@ async function main(argv: string[]): Promise<number> {
   const watch = startWatchdog();
   for (let seed = from; seed <= to; seed++) {
     watch(seed);
+    if (asked.playsWaitScenes) {
+      for (const scene of WAIT_SCENES)
+        console.log(`seed ${seed}  digest ${await playWaitScene(scene, seed, print)}  ${scene.reaches.join(', ')}`);
+      runs++;
+      continue;
+    }
     if (asked.operators !== null) {
       const problem = await runOperators(seed, asked.operators, { print, regroup: asked.wishes.regroup }).then(
         () => null,
