@@ -1,11 +1,11 @@
 /** Writes the generated pages of the manual (`npm run docs`). A test checks that they are up to date. */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { commandsPage } from './commands-doc.ts';
-import { directivesPage } from './directives-doc.ts';
-import { errorsPage } from './errors-doc.ts';
-import { metricsPage } from './metrics-doc.ts';
-import { toolPage } from './tool-doc.ts';
+import { commandsPage } from './docs/commands-page.ts';
+import { directivesPage } from './docs/directives-page.ts';
+import { errorsPage } from './docs/errors-page.ts';
+import { metricsPage } from './docs/metrics-page.ts';
+import { toolPage } from './docs/tool-page.ts';
 
 export const GENERATED_PAGES: Readonly<Record<string, () => string | Promise<string>>> = {
   'docs/reference/COMMANDS.md': commandsPage,

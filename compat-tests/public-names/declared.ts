@@ -2,7 +2,7 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import type { Command } from 'commander';
-import { tool } from '../../scripts/tool-doc.ts';
+import { tool } from '../../scripts/docs/tool-page.ts';
 import { Config, parseArguments, parseConfigText } from '../../src/config/config.ts';
 import { FOREIGN, RENAMED } from '../../src/config/ignored-directives.ts';
 import * as exported from '../../src/index.ts';

@@ -4,7 +4,7 @@
  * first write, or has a reason why it can't occur at that point.
  */
 import assert from 'node:assert/strict';
-import { ERROR_TOPICS } from '../../../scripts/errors-doc.ts';
+import { ERROR_TOPICS } from '../../../scripts/docs/errors-page.ts';
 import { isOwnError } from '../../base/error-codes.ts';
 import { KEYS_MOVING, OLD_MAP, PARTS_CHANGED, PARTS_UNSETTLED, TOO_MANY_EDITS } from '../../base/errors.ts';
 import { MAX_SCRIPT_WAITS } from '../../base/limits.ts';

@@ -1,10 +1,10 @@
 /** Generates docs/reference/COMMANDS.md from the command table and the lists of differences from Redis. */
-import { KEPT_EFFECTS, KEPT_REPLIES, type KeptDifference } from '../compat-tests/redis/kept-differences.ts';
-import type { CommandSpec } from '../src/commands/core/command.ts';
-import { plainSyntax } from '../src/commands/core/syntax.ts';
-import { COMMANDS } from '../src/commands/index.ts';
-import { CORNERS, DIFFERENCES, type Topics } from './docs/differences.ts';
-import { code, list, pageOf, paragraph, table } from './docs/markdown.ts';
+import { KEPT_EFFECTS, KEPT_REPLIES, type KeptDifference } from '../../compat-tests/redis/kept-differences.ts';
+import type { CommandSpec } from '../../src/commands/core/command.ts';
+import { plainSyntax } from '../../src/commands/core/syntax.ts';
+import { COMMANDS } from '../../src/commands/index.ts';
+import { CORNERS, DIFFERENCES, type Topics } from './differences.ts';
+import { code, list, pageOf, paragraph, table } from './markdown.ts';
 
 const TITLES: Record<string, string> = {
   string: 'Strings and counters',
@@ -76,7 +76,7 @@ export function commandsPage(): string {
     .filter((spec) => spec.subcommands !== undefined)
     .flatMap(formsOf)
     .filter(isRefused);
-  return pageOf('Commands', 'scripts/commands-doc.ts', [
+  return pageOf('Commands', 'scripts/docs/commands-page.ts', [
     paragraph(`This page lists the commands that Gramme has, and the ways in which they differ from those of Redis. Look
       here before you move an application, or when a reply surprises you.`),
     paragraph(`Gramme follows Redis 8.8, and \`INFO\` and \`HELLO\` report that version. The tests in \`compat-tests\`

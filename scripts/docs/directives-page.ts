@@ -1,9 +1,9 @@
 /** Generates docs/reference/DIRECTIVES.md from the table of directives. */
-import { ALIKE_DIRECTIVES, CLUSTER_DIRECTIVES } from '../src/config/cluster-directives.ts';
-import { DIRECTIVES, SECTIONS } from '../src/config/directives.ts';
-import { FOREIGN, RENAMED, UNSUPPORTED } from '../src/config/ignored-directives.ts';
-import * as forms from '../src/config/value-forms.ts';
-import { code, list, pageOf, paragraph, plain, table } from './docs/markdown.ts';
+import { ALIKE_DIRECTIVES, CLUSTER_DIRECTIVES } from '../../src/config/cluster-directives.ts';
+import { DIRECTIVES, SECTIONS } from '../../src/config/directives.ts';
+import { FOREIGN, RENAMED, UNSUPPORTED } from '../../src/config/ignored-directives.ts';
+import * as forms from '../../src/config/value-forms.ts';
+import { code, list, pageOf, paragraph, plain, table } from './markdown.ts';
 
 type Directive = forms.Directive;
 
@@ -153,7 +153,7 @@ export function directivesPage(): string {
   const effective = DIRECTIVES.filter((directive) => !isIgnored(directive) && !isFixed(directive));
   const ignored = DIRECTIVES.filter(isIgnored).flatMap((directive) => [directive.name, ...otherNames(directive)]);
   const link = (title: string) => `[${title}](#${title.toLowerCase().replaceAll(' ', '-')})`;
-  return pageOf('Directives', 'scripts/directives-doc.ts', [
+  return pageOf('Directives', 'scripts/docs/directives-page.ts', [
     paragraph(`This page lists every directive that configures a Gramme node, with its default and the values that it
       takes. For a configuration to start from, see [CLUSTER.md](../CLUSTER.md#one-whole-configuration).`),
     'As in Redis, you can set a directive in a file, on the command line, or while the node runs:',

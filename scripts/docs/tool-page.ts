@@ -1,8 +1,8 @@
 /** Generates docs/reference/TOOL.md from the help of `gramme`, so that the page always agrees with it. */
 import { Command, Help } from 'commander';
-import { accessOptions, nodeCommand } from '../src/cli/client/node-options.ts';
-import { main } from '../src/cli/main.ts';
-import { pageOf, paragraph } from './docs/markdown.ts';
+import { accessOptions, nodeCommand } from '../../src/cli/client/node-options.ts';
+import { main } from '../../src/cli/main.ts';
+import { pageOf, paragraph } from './markdown.ts';
 
 const help = new Help();
 
@@ -86,5 +86,5 @@ the reader of its output closes the pipe before the work is done, it stops with 
       out.push(`Of the shared options, this command takes only those for ${links}.`);
   }
   for (const { title, rows } of shared) out.push(`## ${title}`, ...table(rows));
-  return pageOf('The gramme tool', 'scripts/tool-doc.ts', out);
+  return pageOf('The gramme tool', 'scripts/docs/tool-page.ts', out);
 }

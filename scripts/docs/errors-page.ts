@@ -2,8 +2,8 @@
  * Generates docs/reference/ERRORS.md. Each entry pairs errors of the server with their effect and with advice.
  * `compat-tests/server/docs.test.ts` fails if an error that Redis lacks has no entry.
  */
-import * as errors from '../src/base/errors.ts';
-import { list, pageOf, paragraph } from './docs/markdown.ts';
+import * as errors from '../../src/base/errors.ts';
+import { list, pageOf, paragraph } from './markdown.ts';
 
 /**
  * An error of `src/base/errors.ts`, or the text of one that is built elsewhere. In a text, `<...>` marks a part that
@@ -403,7 +403,7 @@ function blocksOf({ title, quotes, effect = 'Nothing has changed.', advice, case
 }
 
 export function errorsPage(): string {
-  return pageOf('Errors', 'scripts/errors-doc.ts', [
+  return pageOf('Errors', 'scripts/docs/errors-page.ts', [
     paragraph(`This page lists the errors that Gramme adds to those of Redis. For each one it says whether the command has
       changed anything, and what to do. Errors that Redis also has mean the same here, and errors about the arguments of a
       single command explain themselves.`),

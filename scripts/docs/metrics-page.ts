@@ -2,12 +2,12 @@
  * Generates docs/reference/METRICS.md from the metrics that `src/status` registers, and from the table of `INFO`
  * fields. A number that has both a field and a metric gets one row.
  */
-import type { Metrics } from '../src/ports/metrics.ts';
-import type { GrammeServer } from '../src/server/server.ts';
-import { CAUSES } from '../src/services/stats/delays.ts';
-import { registerMetrics } from '../src/status/metrics.ts';
-import { INFO_TOPICS } from './docs/info-fields.ts';
-import { code, list, pageOf, paragraph, table } from './docs/markdown.ts';
+import type { Metrics } from '../../src/ports/metrics.ts';
+import type { GrammeServer } from '../../src/server/server.ts';
+import { CAUSES } from '../../src/services/stats/delays.ts';
+import { registerMetrics } from '../../src/status/metrics.ts';
+import { INFO_TOPICS } from './info-fields.ts';
+import { code, list, pageOf, paragraph, table } from './markdown.ts';
 
 export interface Metric {
   readonly name: string;
@@ -112,7 +112,7 @@ function otherMetricBlocks(): string[] {
 }
 
 export function metricsPage(): string {
-  return pageOf('Metrics and INFO', 'scripts/metrics-doc.ts', [
+  return pageOf('Metrics and INFO', 'scripts/docs/metrics-page.ts', [
     paragraph(`This page lists every number that a node reports: the [fields of \`INFO\`](#fields-of-info) that Redis
       lacks, each with its Prometheus metric, and the [other metrics](#other-metrics). [MONITORING.md](../MONITORING.md)
       explains which of them to watch, and [GLOSSARY.md](GLOSSARY.md) defines the terms.`),
