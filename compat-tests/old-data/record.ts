@@ -2,8 +2,8 @@
  * Makes the recordings of `recordings.ts`. Each release is built from its commit, gets the commands of `writes.ts`, is
  * asked for all its data, and is killed. A release is built and run with this clone's `node_modules`. The releases
  * before 0.3.0 need the compiled package `sqlite3` there.
- *   npm run old-data -- 7                    records this schema
- *   npm run old-data -- --trees DIR 1 3 5    takes the built releases from DIR/<commit>, and builds missing ones there
+ *   npm run old-data -- 0.8.0                records this release, unless it has a recording
+ *   npm run old-data -- --trees DIR 0.8.0    takes the built release from DIR/<commit>, or builds it there
  */
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -18,7 +18,7 @@ import { ManualScope, type Scope } from '../harness/scope.ts';
 import { launchNode } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
 import { allAnswers, Client } from './answers.ts';
-import { directivesOf, RECORDINGS, type Recording, save, schemaOf } from './recordings.ts';
+import { directivesOf, folderOf, RECORDINGS, type Recording, save, schemaOf } from './recordings.ts';
 import { type Round, writesOf } from './writes.ts';
 
 /**
@@ -99,9 +99,11 @@ async function record(scope: Scope, recording: Recording, server: string): Promi
 }
 
 const { values, positionals } = parseArgs({ options: { trees: { type: 'string' } }, allowPositionals: true });
-const chosen = RECORDINGS.filter(({ schema }) => positionals.includes(String(schema)));
+const missing = RECORDINGS.filter((recording) => !fs.existsSync(folderOf(recording)));
+const chosen = missing.filter(({ release }) => positionals.includes(release));
 if (chosen.length === 0 || chosen.length !== positionals.length) {
-  console.error(`Name the schemas to record, from these: ${RECORDINGS.map(({ schema }) => schema).join(' ')}`);
+  const names = missing.map(({ release }) => release).join(' ') || 'none';
+  console.error(`Name releases that recordings.ts lists and that are not recorded yet: ${names}`);
   process.exit(2);
 }
 const trees = values.trees ?? freshDirectory();

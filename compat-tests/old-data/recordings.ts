@@ -30,6 +30,7 @@ export const RECORDINGS: readonly Recording[] = [
   { schema: 5, release: '0.4.0', commit: '15a2cf5', nodes: 1 },
   { schema: 6, release: '0.5.0', commit: 'b351f228', nodes: 1 },
   { schema: 7, release: '0.6.0', commit: 'e1a29dda', nodes: 2 },
+  { schema: 7, release: '0.8.0', commit: 'a4e9e940', nodes: 2 },
 ];
 
 /** These files hold no data: spare room, a process id, and the index that SQLite rebuilds from its write-ahead log. */
@@ -42,7 +43,11 @@ const ANSWERS = 'answers.json.gz';
  */
 const LOCK_PORT = 10_100;
 
-const folderOf = ({ schema }: Recording) => path.join(ROOT, 'compat-tests/old-data/recorded', `schema-${schema}`);
+/** Returns a recording's folder. Its name has the release only if an earlier recording has the same schema. */
+export function folderOf({ schema, release }: Recording): string {
+  const isFirst = RECORDINGS.find((other) => other.schema === schema)!.release === release;
+  return path.join(ROOT, 'compat-tests/old-data/recorded', `schema-${schema}${isFirst ? '' : `-${release}`}`);
+}
 
 /**
  * Returns the directives of each node. For a cluster, it waits for the bus ports and owns them until the scope ends.
@@ -68,10 +73,9 @@ export async function directivesOf(scope: Scope, { nodes }: Recording): Promise<
   }));
 }
 
-/** Replaces a recording with the files of these data directories, one for each node. */
+/** Saves the files of these data directories, one for each node, as a recording. */
 export function save(recording: Recording, directories: readonly string[], answers: readonly Answer[]): void {
   const folder = folderOf(recording);
-  fs.rmSync(folder, { recursive: true, force: true });
   const write = (file: string, bytes: Buffer | string) => {
     fs.mkdirSync(path.dirname(file), { recursive: true });
     fs.writeFileSync(file, gzipSync(bytes, { level: 9 }));
