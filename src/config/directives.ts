@@ -3,8 +3,8 @@
  *
  * Redis's directives keep their names, value syntax and error texts, so that its tools and its `redis.conf` files work
  * with Gramme. Most of those without an effect are in `ignored-directives`. A description that begins with "Accepted"
- * marks a directive as having no effect, and `Config` relies on that word. `conf/gramme.conf` repeats every
- * description, and a test compares the two.
+ * marks a directive as having no effect, and `Config` relies on that word. `npm run docs` generates
+ * `conf/gramme.conf` and the manual's page of directives from this table.
  */
 import { BYTE_DATABASES, MAX_DATABASES, MAX_STRING_BYTES } from '../base/limits.ts';
 import { IDLE_SECTIONS } from './ignored-directives.ts';
