@@ -108,11 +108,6 @@ function otherNames({ name, aliases }: Directive): string[] {
   return [...aliases, ...Object.keys(RENAMED).filter((later) => RENAMED[later] === name)];
 }
 
-/** The most characters that a description may have in its row. Of a longer one, the row has the first sentence. */
-const MAX_ROW_CHARACTERS = 160;
-
-const isLong = ({ about }: Directive) => about.length > MAX_ROW_CHARACTERS && about.includes('. ');
-
 function rowOf(directive: Directive): string[] {
   const { name, initial, about } = directive;
   return [
@@ -120,16 +115,12 @@ function rowOf(directive: Directive): string[] {
     initial === '' ? 'empty' : code(initial),
     formOf(directive),
     scopeOf(directive),
-    isLong(directive) ? `${prose(about.split('. ')[0])}. See below.` : prose(about),
+    prose(about),
   ];
 }
 
-/** Returns the table of one subject, and below it the whole text of its long descriptions. */
-function blocksOf(directives: readonly Directive[]): string[] {
-  const notes = directives.filter(isLong).map(({ name, about }) => `${code(name)}: ${prose(about)}`);
-  const rows = table(['directive', 'default', 'value', 'change', 'meaning'], directives.map(rowOf));
-  return notes.length === 0 ? [rows] : [rows, list(notes)];
-}
+const tableOf = (directives: readonly Directive[]) =>
+  table(['directive', 'default', 'value', 'change', 'meaning'], directives.map(rowOf));
 
 function subjectOf({ name }: Directive): string {
   const section = Object.keys(SECTIONS).find((title) => SECTIONS[title].some((row) => row[0] === name))!;
@@ -182,7 +173,7 @@ export function directivesPage(): string {
     ...Object.entries(SUBJECTS).flatMap(([subject, introduction]) => [
       `## ${subject}`,
       introduction,
-      ...blocksOf(effective.filter((directive) => subjectOf(directive) === subject)),
+      tableOf(effective.filter((directive) => subjectOf(directive) === subject)),
     ]),
     '## Ignored directives',
     paragraph(`Gramme accepts these directives so that an existing \`redis.conf\` works, but they have no effect. Most
