@@ -62,6 +62,7 @@ test('a failed test and a failed process each print the command that repeats the
   assert.match(text, /✖ sum\n +Repeat it with: .*npm run test:long -- a.test.ts\n/);
   assert.match(text, /SIGKILL\n +Repeat it with: .*npm run test:long -- b.test.ts\n/);
   assert.match(text, /1 test passed, 2 failed/);
+  assert.match(text, /The slowest files.*\n( +[\d.]+ s +0.0 s {2}[ab].test.ts\n){2}/);
 });
 
 test('a run in which no test has run is no success', () => {

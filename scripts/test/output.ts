@@ -1,6 +1,6 @@
 /**
- * What a run prints: its progress, then each failure in full, and one summary. On a terminal the progress is a single
- * line that is rewritten. Elsewhere, and with `--verbose`, each file gets a line.
+ * What a run prints: its progress, each failure in full, its slowest files, and one summary. On a terminal the progress
+ * is a single line that is rewritten. Elsewhere, and with `--verbose`, each file gets a line.
  */
 import { stripVTControlCharacters } from 'node:util';
 import type { Effort } from './files.ts';
@@ -8,8 +8,8 @@ import type { RunListener } from './lanes.ts';
 import { processorSeconds } from './reports.ts';
 import { hasFailed, type Result } from './test-process.ts';
 
-/** `--verbose` lists this many of the files that have cost the most processor time. */
-const COSTLY_FILES = 20;
+/** The summary lists this many of the slowest files, and `--verbose` as many of the most costly. */
+const LISTED_FILES = 20;
 const CLEAR_LINE = '\r\x1b[K';
 const COMMANDS = { usual: 'npm test', long: 'npm run test:long', search: 'npm run test:search' };
 
@@ -37,6 +37,8 @@ export class Output implements RunListener {
   private readonly results = new Map<string, Result>();
   /** The files that are running, with the times at which they began. */
   private readonly running = new Map<string, number>();
+  /** How long each finished file has taken, in seconds. */
+  private readonly seconds = new Map<string, number>();
   /** Rewrites the progress line; null if there is none. */
   private readonly ticker: NodeJS.Timeout | null;
 
@@ -83,8 +85,10 @@ export class Output implements RunListener {
 
   onResult(file: string, reported: Result): void {
     const result = this.judgeSkips(reported);
-    const seconds = (performance.now() - (this.running.get(file) ?? performance.now())) / 1000;
+    const now = performance.now();
+    const seconds = (now - (this.running.get(file) ?? now)) / 1000;
     this.running.delete(file);
+    if (!this.seconds.has(file)) this.seconds.set(file, seconds);
     this.results.set(file, result);
     if (this.ticker !== null && !hasFailed(result)) return;
     const line = `${this.progress} ${hasFailed(result) ? 'FAIL' : 'ok  '} ${file}`;
@@ -104,11 +108,20 @@ export class Output implements RunListener {
     );
   }
 
-  private printCosts(): void {
-    const costly = [...this.results].sort(([, a], [, b]) => b.processorSeconds - a.processorSeconds);
-    this.print('\nThe most processor time:');
-    for (const [file, { processorSeconds }] of costly.slice(0, COSTLY_FILES))
-      this.print(`${processorSeconds.toFixed(1).padStart(7)} s  ${file}`);
+  private printTimes(): void {
+    const files = [...this.results].map(([file, { processorSeconds }]) => ({
+      file,
+      seconds: this.seconds.get(file)!,
+      processorSeconds,
+    }));
+    const column = (seconds: number) => `${seconds.toFixed(1).padStart(7)} s`;
+    const list = (title: string, by: 'seconds' | 'processorSeconds') => {
+      this.print(`\n${title} (elapsed time, processor time):`);
+      for (const { file, seconds, processorSeconds } of files.sort((a, b) => b[by] - a[by]).slice(0, LISTED_FILES))
+        this.print(`${column(seconds)} ${column(processorSeconds)}  ${file}`);
+    };
+    if (files.length > 1) list('The slowest files', 'seconds');
+    if (this.options.isVerbose) list('The most costly files', 'processorSeconds');
   }
 
   /** Lists the skipped tests under their reasons, which name the missing programs. */
@@ -135,7 +148,7 @@ export class Output implements RunListener {
     if (this.ticker !== null) clearInterval(this.ticker);
     const failed = [...this.results].filter(([, result]) => hasFailed(result));
     for (const [file, result] of failed) this.printFailure(file, result);
-    if (this.options.isVerbose) this.printCosts();
+    this.printTimes();
     this.printSkipped();
     if (failed.length > 0) this.print('\nFailed:');
     for (const [file, result] of failed) {
