@@ -3,7 +3,11 @@ import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import * as os from 'node:os';
 import { createInterface } from 'node:readline';
 import { testEnvironment } from '../../compat-tests/harness/environment.ts';
+import { killWithDescendants } from './descendants.ts';
 import { MARK, type Report } from './reports.ts';
+
+/** A process that has timed out gets this many ms to clean up. */
+const GRACE_MS = 5000;
 
 export interface Result {
   tests: Extract<Report, { kind: 'test' }>[];
@@ -71,14 +75,24 @@ export class TestProcess {
     const { result, options } = this;
     const limit = setTimeout(() => {
       result.failure = `it has not ended within ${options.timeoutMs / 60_000} minutes`;
-      this.child.kill('SIGKILL');
-      // its servers may keep the pipes open
-      for (const stream of [this.child.stdout, this.child.stderr]) stream.destroy();
+      this.stop();
     }, options.timeoutMs);
     if (!this.hasEnded) await new Promise<void>((resolve) => (this.onResult = resolve));
     clearTimeout(limit);
     this.result = newResult();
     return result;
+  }
+
+  /** Ends a process that hangs. SIGTERM lets its harness remove its directories, unless its thread is blocked. */
+  private stop(): void {
+    const { child } = this;
+    killWithDescendants(child, 'SIGTERM');
+    const timer = setTimeout(() => {
+      killWithDescendants(child, 'SIGKILL');
+      // A program whose parent has ended earlier may keep the pipes open.
+      for (const stream of [child.stdout, child.stderr]) stream.destroy();
+    }, GRACE_MS);
+    child.once('close', () => clearTimeout(timer));
   }
 
   private onLine(line: string): void {
