@@ -10,23 +10,11 @@ import { USUAL, withShare } from '../clients/workload.ts';
 import type { Limits } from '../faults/limits.ts';
 import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS } from '../faults/nemesis.ts';
 import { runOperators } from '../faults/operators.ts';
+import { HELP } from './help.ts';
 import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { playWaitScene, WAIT_SCENES } from './wait-scenes.ts';
 import { startWatchdog } from './watchdog.ts';
-
-const USAGE = `Usage: npm run sim -- (--seed N | --seeds A-B) [--nodes M,... | --sites M,M,... ...] [--seconds S]
-         [--faults a,b,...|none|all] [--features a,b,...|all] [--limits usual|name=value,...]
-         [--strict] [--linearizable] [--mixed] [--regroup] [--parts BYTES]
-         [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE]
-         [--jobs SHARE] [--groups SHARE] [--json SHARE] [--trace] [--history KEY] [--reached]
-       npm run sim -- --operators ACTIONS (--seed N | --seeds A-B) [--regroup] [--trace]
-       npm run sim -- --wait-scenes (--seed N | --seeds A-B) [--trace] [--reached]
-Faults: ${NAMED_FAULTS.join(' ')}
-Features:
-${Object.entries(FEATURES)
-  .map(([name, meaning]) => `  ${name.padEnd(12)}${meaning}\n`)
-  .join('')}`;
 
 const MAX_PROBLEMS_SHOWN = 12;
 /** The options that add a class of keys. */
@@ -146,9 +134,13 @@ function report(result: RunResult): string {
 }
 
 async function main(argv: string[]): Promise<number> {
+  if (argv.includes('--help')) {
+    process.stdout.write(HELP);
+    return 0;
+  }
   const asked = read(argv);
   if (asked === null) {
-    process.stderr.write(USAGE);
+    process.stderr.write(HELP);
     return 2;
   }
   const [from, to] = asked.seeds;
