@@ -1,7 +1,8 @@
 // @isolation shared
 /**
  * Health checks start their program every few seconds, and most of its cost is loading code. So these tests check what
- * the programs load, which does not depend on the machine.
+ * the programs load, which does not depend on the machine. The aim is that a check without TLS costs at most twice the
+ * processor time and memory of an empty program.
  */
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';

@@ -2,6 +2,15 @@
  * Compares the *side effects* of a contest, which are its keyspace events and cache invalidations, with those of a
  * single node. The search for one order (`one-order`) calls this file for each write that it places, so the replies and
  * the side effects must fit the same order.
+ *
+ * Each channel must have exactly the events of the single node. An invalidation must follow each key's last change, and
+ * each read whose reply has become stale. Only these differences are allowed, which the manual states:
+ * - A key's events may come in any order if a write has used it together with a key that may have another coordinator.
+ * - `expired` and `hexpired` come late, but before the events of the next write to that key or field.
+ * - An invalidation may come more than once, or without a change.
+ * - A script's read is judged only if the script names the key.
+ * - Unless the cluster is healthy from the start of a contest until 1 s after its end, events may be lost or out of
+ *   order, and invalidations are not judged. A group's events must still never be doubled or false.
  */
 
 /** A keyspace event. Each channel is about one key. */

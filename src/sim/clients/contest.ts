@@ -5,6 +5,13 @@
  *
  * In a contest with a *listener*, one more client subscribes to the events and invalidations of the keys, and the other
  * clients use `CLIENT TRACKING`. Such a contest may begin with keys or fields whose TTL has just run out.
+ *
+ * A group's contests are judged under every fault, and the others while the cluster is healthy. Their replies may
+ * differ from those of a single node only in these ways:
+ * - MGET, EXISTS, DEL, UNLINK and TOUCH count key by key if their keys have neither one hash tag nor a group.
+ * - Outside of a group, the commands of one pipeline keep their order only on the same key.
+ * - With more nodes than replicas, a read is not judged while a write to several keys has leased its key.
+ * - What depends on the time, on chance or on a node's memory is compared only roughly (`commands/replies`).
  */
 import type { Heard, Keeper } from '../checkers/effects.ts';
 import type { Step } from '../checkers/one-order.ts';

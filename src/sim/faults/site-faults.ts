@@ -1,4 +1,10 @@
-/** The faults that the nemesis injects into whole sites and into the links between sites. */
+/**
+ * The faults that the nemesis injects into whole sites and into the links between sites.
+ *
+ * Writes that a lost site has acknowledged after its last `DYNAMO SITES WAIT` count as unanswered. A forgotten site
+ * that keeps running gets a `FLUSHALL` only after it has reached a node that knows of its removal, because the manual
+ * promises nothing before that.
+ */
 import type { Op } from '../checkers/history.ts';
 import type { Machine, SimCluster } from '../cluster.ts';
 import { endProcess, restart } from '../processes.ts';
