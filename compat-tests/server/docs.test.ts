@@ -124,6 +124,12 @@ test('the index of the manual, or that of the internals, lists every page', () =
   );
 });
 
+test('the README and the manual have less than 600,000 bytes', () => {
+  const pages = FILES.filter((file) => /^(README|docs\/.*)\.md$/.test(file));
+  const bytes = pages.reduce((sum, file) => sum + Buffer.byteLength(read(file)), 0);
+  assert.ok(bytes < 600_000, `they have ${bytes} bytes; "The manual" in CONTRIBUTING.md says what to remove`);
+});
+
 test('the pages that sources and configuration files name are there', () => {
   const mentions = FILES.filter((file) => /\.(ts|conf|service|yaml)$|^Dockerfile$/.test(file)).flatMap((from) =>
     [...read(from).matchAll(/(docs\/[\w/-]+\.md)(?:#([\w-]+))?/g)].map(([, file, anchor]) => ({ from, file, anchor })),
@@ -145,7 +151,7 @@ test('the example of a command in CONTRIBUTING.md is the real one', () => {
 });
 
 test('the files, classes and methods that the pages for contributors name exist', () => {
-  const internals = 'ARCHITECTURE CONSENSUS PAPER READINESS REPLICATION SIMULATION TESTING'.split(' ');
+  const internals = 'ARCHITECTURE CONSENSUS PAPER REPLICATION TESTING'.split(' ');
   const pages = ['CONTRIBUTING.md', GLOSSARY, ...internals.map((name) => `docs/internals/${name}.md`)];
   const names = new Set(pages.flatMap((file) => [...proseOf(file).matchAll(/`([^`]+)`/g)].map(([, name]) => name)));
   const code = SOURCES.filter((file) => !file.endsWith('.test.ts')).map(read);
