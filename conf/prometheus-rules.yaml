@@ -170,7 +170,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Keys with large contexts are written again and again at {{ $labels.instance }}
-          description: Each such write costs more than usual. docs/reference/OPERATING-CORNERS.md#large-contexts says how contexts grow.
+          description: Each such write costs more than usual. docs/MONITORING.md#large-contexts says how contexts grow.
 
   - name: gramme-certificates
     rules:

@@ -5,6 +5,7 @@ import { commandsPage } from './docs/commands-page.ts';
 import { directivesPage } from './docs/directives-page.ts';
 import { errorsPage } from './docs/errors-page.ts';
 import { exampleConfig } from './docs/example-config.ts';
+import { limitsPage } from './docs/limits-page.ts';
 import { metricsPage } from './docs/metrics-page.ts';
 import { toolPage } from './docs/tool-page.ts';
 
@@ -13,6 +14,7 @@ export const GENERATED_PAGES: Readonly<Record<string, () => string | Promise<str
   'docs/reference/COMMANDS.md': commandsPage,
   'docs/reference/DIRECTIVES.md': directivesPage,
   'docs/reference/ERRORS.md': errorsPage,
+  'docs/reference/LIMITS.md': limitsPage,
   'docs/reference/METRICS.md': metricsPage,
   'docs/reference/TOOL.md': toolPage,
 };

@@ -1,6 +1,6 @@
 // @isolation shared
 /**
- * Follows the procedures of docs/reference/OPERATING-CORNERS.md on two linked sites under load: a new secret, TLS on, a
+ * Follows the procedures of docs/SECURITY.md on two linked sites under load: a new secret, TLS on, a
  * new certificate authority, and TLS off. A node joins and restarts in the middle. No command may fail, and no write
  * may be lost.
  */

@@ -83,7 +83,7 @@ export function commandsPage(): string {
       compare its replies and errors byte for byte with those of a real Redis, on one node and on three. They run with
       \`shortest-doubles yes\`; by default, [numbers](#numbers) are printed as in Redis 7.0.`),
     paragraph(`[JSON, Bloom filters](../JSON.md) and [search](../SEARCH.md) are not part of that comparison, and
-      [COMPATIBILITY.md](COMPATIBILITY.md) says what differs. Gramme lacks the arrays, vector sets, time series and other sketches of Redis 8.`),
+      [JSON.md](../JSON.md#differences-from-redis) and [SEARCH.md](../SEARCH.md#differences-from-redis) say what differs. Gramme lacks the arrays, vector sets, time series and other sketches of Redis 8.`),
     "## Redis's commands",
     "Redis's manual applies to these commands. `COMMAND DOCS name` shows the arguments of each.",
     table(

@@ -18,7 +18,7 @@ export const DIFFERENCES: Topics = {
     'All other hashes and sets, including small sets of words, are ordered by a hash of the names. That order is the same on all nodes.',
     'A field of a hash is gone for every command as soon as its TTL ends. Redis shows such a field to `HEXPIRE`, `HDEL`, `HSET` and `HLEN` until it has removed it, and its `EXISTS` still finds a hash that has no other field.',
     '`RANDOMKEY` picks a key near a random place on the ring, so its choice is nearly uniform, but not exactly.',
-    '`DUMP` writes the oldest format that can hold the value, starting with that of Redis 7.0. Redis refuses the dump of a stream with [late entries](COMPATIBILITY.md#late-entries-of-streams).',
+    '`DUMP` writes the oldest format that can hold the value, starting with that of Redis 7.0. Redis refuses the dump of a stream with [late entries](../MIGRATING.md#late-entries-of-streams).',
   ],
   Streams: [
     'An `XREADGROUP` that finds nothing new renews the `seen-time` of its consumer at most every 100 ms.',
@@ -36,7 +36,7 @@ export const DIFFERENCES: Topics = {
   Scripts: [
     '`SCRIPT KILL` ends a script that has written and published nothing, and is not inside `pcall` or a transaction. Any other script is ended automatically five seconds after `busy-reply-threshold`, and its writes are rolled back.',
     '`SCRIPT KILL` and `FUNCTION KILL` end the script that keeps their own node busy. If there is none, they end those of all other nodes of the site, because a script runs where its keys are.',
-    '`TIME` gives the time of the node that runs the script, [with one exception](CLUSTER-CORNERS.md#the-time-in-a-script).',
+    '`TIME` gives the time of the node that runs the script, [with one exception](../OVERVIEW.md#the-time-in-a-script).',
     '`math.randomseed` and the settings of `cjson` affect only the script that calls them.',
     "A library's local variables are only a cache. Each node has its own, and loads the library anew after a run that is undone, and after a script that has used much memory. Keep counters and other state in keys.",
     "A transaction's keyspace events go to those who are subscribed when it has ended.",
@@ -87,7 +87,7 @@ export const CORNERS: Topics = {
     "`SCAN`, `KEYS` and `RANDOMKEY` read the coordinators' copies, and do not compare them with other replicas. As in Redis, a full `SCAN` returns every key that exists from its beginning to its end.",
     'If a coordinator does not answer, another replica lists its keys, and may lack the most recent writes. If no replica can, the reply is `TRYAGAIN`.',
     '`DBSIZE` adds up the counts of the coordinators, and is exact. It is an estimate while a node counts its keys again after a change of `linearizable-keys`, and during and just after [an upgrade](../UPGRADING.md).',
-    'With `cluster-enabled yes`, each node lists [only its part of the keys](COMPATIBILITY.md#which-node-lists-which-keys).',
+    'With `cluster-enabled yes`, each node lists [only its part of the keys](../CLIENTS.md#which-node-lists-which-keys).',
   ],
   'Transactions and scripts': [
     '`WATCH` does not notice a write on the other side of a network partition.',

@@ -127,7 +127,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'A scan met a change of nodes',
       quotes: [errors.PARTS_UNSETTLED, errors.OLD_MAP, errors.PARTS_CHANGED],
       advice: `A cluster client scans each node for its part of the keys, and the nodes can tell that
-        [the parts would not add up](COMPATIBILITY.md#which-node-lists-which-keys).`,
+        [the parts would not add up](../CLIENTS.md#which-node-lists-which-keys).`,
       cases: [
         '`TRYAGAIN` means that the nodes have disagreed for 3 s about which of them are healthy. Send the command again.',
         '`CLUSTERDOWN` means that every master which the client knows has restarted since it fetched its map. The client must fetch a new map. redis-py does that by itself.',
@@ -171,7 +171,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'The list of key groups is changing',
       quotes: [errors.GROUPS_CHANGING],
       advice: `A member is down, or has another value of \`linearizable-keys\`. No key is served until all members run with
-        the same list ([CLUSTER-CORNERS.md](CLUSTER-CORNERS.md#the-list-and-the-configuration)).`,
+        the same list ([GROUPS.md](../GROUPS.md#the-list-and-the-configuration)).`,
     },
     {
       title: 'A node is adopting the list of key groups',
@@ -205,7 +205,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'The node knows no master',
       quotes: ['MASTERDOWN This node knows no master at the moment. Ask another Sentinel'],
-      advice: `[The Sentinel port](COMPATIBILITY.md#the-sentinel-port) replies so while its node starts, or reaches no
+      advice: `[The Sentinel port](../CLIENTS.md#the-sentinel-port) replies so while its node starts, or reaches no
         majority of the members. Give the client the Sentinel ports of all nodes.`,
     },
     {
@@ -213,7 +213,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       quotes: [errors.EXPELLED],
       advice: `The node was [unreachable for too long](../MEMBERS.md#a-node-that-was-away-too-long), or has started on
         [outdated files](../MEMBERS.md#a-node-on-outdated-files). A member that has taken
-        [a flush of a forgotten site](CLUSTER-CORNERS.md#a-flush-in-a-forgotten-site) gives this error too. Keep its directory for
+        [a flush of a forgotten site](../SITES.md#a-flush-in-a-forgotten-site) gives this error too. Keep its directory for
         \`gramme recover\`, and start the node with an empty one.`,
     },
     {
@@ -235,7 +235,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'A removal is too large for the disk',
       quotes: [errors.REMOVAL_TOO_LARGE],
       advice: `**Nothing has changed.** The journal names each removed item, and the disk is too full for that list. Remove
-        fewer items with each command ([Shrinking a key on a full disk](OPERATING-CORNERS.md#shrinking-a-key-on-a-full-disk)).`,
+        fewer items with each command ([Shrinking a key on a full disk](../TROUBLE.md#shrinking-a-key-on-a-full-disk)).`,
     },
     {
       title: 'Data is damaged',

@@ -259,7 +259,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     title: 'Secrets and TLS',
     section: 'dynamo',
     introduction:
-      '`gramme status` uses these fields to follow [a change of the secret or of TLS](OPERATING-CORNERS.md#changes-node-by-node). Links are listed by the bus or site address of their other end.',
+      '`gramme status` uses these fields to follow [a change of the secret or of TLS](../SECURITY.md#changes-node-by-node). Links are listed by the bus or site address of their other end.',
     fields: {
       tls_certificate_expires_in_seconds:
         "Time until the node's certificate expires, negative afterwards. Without TLS the field is empty, and the metric +Inf.",
@@ -297,7 +297,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       scrubs: 'Completed passes of the scrub, which checks all rows on disk.',
       integrity_check: '`running` until the first scrub has ended, then `ok`; or a description of the trouble.',
       file_upgrade:
-        'The [upgrade of older files](OLD-RELEASES.md#the-data-file): `done`, `running`, `waiting for room` or `failing`.',
+        'The [upgrade of older files](../UPGRADING.md#the-data-file): `done`, `running`, `waiting for room` or `failing`.',
       file_upgrade_rows: 'Rows that this upgrade has converted since the start.',
     },
   },
@@ -317,7 +317,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       wait_disk: 'Waits for the disk.',
       wait_replicas: 'Waits for replicas.',
       wait_borrowing: 'Waits for leases on keys of other coordinators.',
-      background_share: 'The share of time that [background work](OPERATING-CORNERS.md#background-work) may take.',
+      background_share: 'The share of time that [background work](../MONITORING.md#background-work) may take.',
       background_rested_ms: 'The time for which background work has paused in favour of clients.',
       background_worked_ms: 'The time that each kind of background work has taken.',
       history_events: 'Events that the node has [recorded](../MONITORING.md#what-happened) since its start.',

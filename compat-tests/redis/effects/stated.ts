@@ -56,7 +56,7 @@ const json: Stated[] = [
     'JSON.MSET k $.n 3 d $ 1',
   ),
   ...stating(DOCUMENT, wrote('overwritten', 'type_changed', 'set'), 'SET k 1'),
-  // A write that changes nothing has no effects. Redis differs in that (docs/reference/COMPATIBILITY.md).
+  // A write that changes nothing has no effects. Redis differs in that (docs/JSON.md).
   ...stating(
     DOCUMENT,
     LEFT,

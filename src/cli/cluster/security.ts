@@ -68,7 +68,7 @@ function changeFindings(change: Change, reports: readonly MemberInfo[], isComple
   return [
     {
       what: `${old} is no longer used, but is still accepted at ${addressesOf(changing)}`,
-      advice: `${hasSites ? 'when no other site uses it either, ' : ''}${secondPass} (docs/reference/OPERATING-CORNERS.md#secrets-and-certificates)`,
+      advice: `${hasSites ? 'when no other site uses it either, ' : ''}${secondPass} (docs/SECURITY.md#changes-node-by-node)`,
     },
   ];
 }

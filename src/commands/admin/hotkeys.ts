@@ -1,6 +1,6 @@
 /**
  * Implements `HOTKEYS` as in Redis 8.6. It finds the keys that cause the most CPU time and network traffic at this node
- * (docs/reference/OPERATING-CORNERS.md).
+ * (docs/MONITORING.md).
  */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';

@@ -31,6 +31,6 @@ test('the scripts and the manual have the same settings for malloc as `gramme lo
   for (const [name, value] of Object.entries(ALLOCATOR_SETTINGS)) {
     for (const script of ['gramme-server', 'redis-server', 'valkey-server'])
       assert.ok(textOf(`bin/${script}`).includes(`export ${name}=\${${name}:-${value}}\n`), `${script} sets ${name}`);
-    assert.ok(textOf('docs/reference/OPERATING-CORNERS.md').includes(`${name}=${value}`));
+    assert.ok(textOf('docs/DEPLOYING.md').includes(`${name}=${value}`));
   }
 });

@@ -18,7 +18,7 @@ import { longSuffixes } from './long-batches.ts';
 import { addChecksums } from './meta.ts';
 
 /**
- * The schema that this release writes. Data of older schemas is read as it is (see docs/reference/OLD-RELEASES.md).
+ * The schema that this release writes. Data of older schemas is read as it is (see docs/UPGRADING.md).
  * - 2: a row holds a leaf of a collection instead of a single item.
  * - 3: long journal batches are in files beside the journal.
  * - 4: keys and named values have checksums.

@@ -1,6 +1,6 @@
 /**
  * Upgrades a `data.db` of 0.3.0 or older in the background: moves long values out of their rows into `pieces`, and
- * returns the freed space to the system (docs/reference/OLD-RELEASES.md).
+ * returns the freed space to the system (docs/UPGRADING.md).
  *
  * Rows are readable in both forms, so no client waits for the upgrade. It passes through each table once, in short
  * transactions, and records its progress in the table `moving`. It copies bytes and checksums without decoding them, so

@@ -1,5 +1,5 @@
 /**
- * Merges concurrent changes to one ACL user so that revoking access wins (docs/reference/CLUSTER-CORNERS.md). A change
+ * Merges concurrent changes to one ACL user so that revoking access wins (docs/SETTINGS.md). A change
  * holds all rules of the user. Under plain last-writer-wins, a node that had missed a deletion would therefore bring
  * the user back, with its old password.
  *

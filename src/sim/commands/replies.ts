@@ -78,7 +78,7 @@ const MASKS: Readonly<Record<string, Mask>> = {
 
 /**
  * The cached count in a HyperLogLog's header, which `PFCOUNT` does not store in a cluster
- * (docs/reference/CLUSTER-CORNERS.md).
+ * (docs/MERGING.md).
  */
 const CACHED_COUNT = /^(HYLL[\s\S]{4})[\s\S]{8}/;
 
