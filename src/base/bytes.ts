@@ -313,7 +313,8 @@ export class ByteWriter {
     const b = this.buf;
     let p = this.pos;
     while (v > 0x7fffffff) {
-      b[p++] = (v % 128) | 128;
+      // The conversion to 32 bits keeps the low bits, whereas `%` would call into the C library.
+      b[p++] = (v & 127) | 128;
       v = Math.floor(v / 128);
     }
     while (v > 127) {

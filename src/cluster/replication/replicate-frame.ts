@@ -63,7 +63,7 @@ export function readBasis(kind: number, r: ByteReader, spare: Context | null = n
 
 /** Skips a journal record, which begins with its length. */
 export function skipRecord(r: ByteReader): void {
-  r.pos += 4 + r.buf.readUInt32LE(r.pos);
+  r.skip(r.u32());
 }
 
 /** Skips an operation whose kind and number were already read. For a write, stops at its record and returns true. */
@@ -72,7 +72,7 @@ export function skipToRecord(kind: number, r: ByteReader): boolean {
   if (!hasKey(kind)) return false;
   if (namesKey(kind)) {
     r.u8();
-    r.str();
+    r.skip(r.varint());
     readBasis(kind, r);
     return false;
   }
@@ -84,4 +84,46 @@ export function skipToRecord(kind: number, r: ByteReader): boolean {
 
 export function skipOperation(kind: number, r: ByteReader): void {
   if (skipToRecord(kind, r)) skipRecord(r);
+}
+
+/** The offset of the database in a journal record, after the record's length and kind. The key follows it. */
+const RECORD_DB_AT = 5;
+/** The record offset of an operation that is not a write. */
+export const NO_RECORD = -1;
+
+/** A reusable cursor that reads an operation with a key in place. Its fields are valid until the next `read`. */
+export class KeyedOperation {
+  /** The offset of the database's byte, and the range of the key that follows it. */
+  dbAt = 0;
+  keyStart = 0;
+  keyEnd = 0;
+  /** The offset of a write's journal record, or NO_RECORD. */
+  record = NO_RECORD;
+  basis: Basis = SAID_BY_RECORD;
+  private readonly spareBasis = Context.of(0, 0, 1);
+
+  /** Reads the rest of an operation after its kind and number. */
+  read(kind: number, r: ByteReader): this {
+    if (namesKey(kind)) {
+      this.record = NO_RECORD;
+      this.readKey(r);
+      this.basis = readBasis(kind, r, this.spareBasis);
+      return this;
+    }
+    if (kind & OP_HINT) r.str();
+    if (kind & OP_REQUEST) skipRequest(r);
+    this.basis = readBasis(kind, r, this.spareBasis);
+    this.record = r.pos;
+    r.pos += RECORD_DB_AT;
+    this.readKey(r);
+    r.pos = this.record;
+    skipRecord(r);
+    return this;
+  }
+
+  private readKey(r: ByteReader): void {
+    this.dbAt = r.skip(1);
+    this.keyStart = r.skip(r.varint());
+    this.keyEnd = r.pos;
+  }
 }

@@ -15,8 +15,6 @@ import type { PackedKeys } from '../../store/memory/packed-keys.ts';
 /** The most commands that are prefetched together. `MAX_BYTES` limits how much input is parsed to find them. */
 const COMMANDS = tunable('cpu-prefetch-commands', 16, 2);
 const MAX_BYTES = tunable('cpu-prefetch-bytes', 8192, 32);
-/** A keyspace with fewer keys than this fits into the CPU cache, so prefetching is skipped. */
-const MANY_KEYS = tunable('cpu-prefetch-keys', 10_000, 1);
 
 export class Prefetch {
   private readonly packed: PackedKeys;
@@ -34,7 +32,7 @@ export class Prefetch {
    */
   scanAhead(buf: Buffer, start: number, end: number): number {
     const { argv, parser, hashes, packed } = this;
-    if (!MANY_KEYS.isReachedBy(packed.size)) return end;
+    if (!packed.isWorthPrefetching) return end;
     const stop = start + MAX_BYTES.cap(end - start);
     let count = 0;
     let at = start;

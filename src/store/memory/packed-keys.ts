@@ -6,6 +6,7 @@
  * also moves records to defragment the memory.
  */
 
+import { tunable } from '../../base/tunable.ts';
 import { secretHash, secretHashOfBytes } from './key-map.ts';
 import {
   DEAD,
@@ -34,6 +35,8 @@ const TABLES = 1 << TABLE_BITS;
 const TABLE_SHIFT = 32 - TABLE_BITS;
 /** The number of 32-bit words in a CPU cache line. */
 const LINE_WORDS = 16;
+/** Fewer keys than this fit into the CPU cache, so that prefetching gains nothing. */
+const MANY_KEYS = tunable('cpu-prefetch-keys', 10_000, 1);
 const FIRST_PAIRS = 8;
 /** A table of at least `SHRINK_FROM_PAIRS` pairs shrinks when only one in `SPARSE_FACTOR` of them is used. */
 const SHRINK_FROM_PAIRS = 256;
@@ -115,6 +118,10 @@ export class PackedKeys extends PackedRecords {
       while (k < n && b[p + k] === key.charCodeAt(k)) k++;
       if (k === n) return address;
     }
+  }
+
+  get isWorthPrefetching(): boolean {
+    return MANY_KEYS.isReachedBy(this.size);
   }
 
   /**
