@@ -82,3 +82,13 @@ test('hashes of similar keys fill a table evenly', () => {
     assert.ok(chi < 1023 + 8 * Math.sqrt(2 * 1023), `chi-squared ${chi}`);
   }
 });
+
+test('a key that comes and goes takes only one pair of the table', () => {
+  const map = new KeyMap<Thing>();
+  for (let n = 0; n < 1100; n++) map.set({ key: `key:${n}`, n });
+  for (let n = 0; n < 100; n++) {
+    map.set({ key: 'lock', n });
+    map.delete('lock');
+  }
+  assert.equal(map['table'].filter((word, at) => at % 2 === 1 && word !== 0).length, 1101);
+});

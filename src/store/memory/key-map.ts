@@ -61,8 +61,6 @@ export class KeyMap<T extends { readonly key: string }> {
   private mask = 0;
   /** The objects in insertion order. A removed object leaves null until the table is resized. */
   private list: (T | null)[] = [];
-  /** The number of (hash, index) pairs of the table that are not free, including removed pairs. */
-  private usedPairs = 0;
 
   get(key: string): T | undefined {
     const { table, mask, list } = this;
@@ -108,18 +106,21 @@ export class KeyMap<T extends { readonly key: string }> {
 
   /** Inserts an object, or replaces the one with the same key. */
   set(o: T): void {
-    // Keep half of the table free, so that probe sequences stay short.
-    if (2 * (this.usedPairs + 1) > this.mask) this.rebuild();
+    // Keep half of the table free, so that probe sequences stay short. Each used pair has a position in the list.
+    if (2 * (this.list.length + 1) > this.mask) this.rebuild();
     const { table, mask, list } = this;
     const h = o.key === missedKey ? missedHash : secretHash(o.key);
     let i = h & mask;
+    let removed = -1;
     for (; table[2 * i + 1] !== 0; i = (i + 1) & mask) {
       const n = table[2 * i + 1];
+      if (n === REMOVED_PAIR && removed < 0) removed = i;
       if (n === REMOVED_PAIR || table[2 * i] !== h || list[n - 1]!.key !== o.key) continue;
       list[n - 1] = o;
       return;
     }
-    this.usedPairs++;
+    // A removed pair is used again, so that a key that comes and goes does not lengthen its own probe sequence.
+    if (removed >= 0) i = removed;
     this.size++;
     table[2 * i] = h;
     table[2 * i + 1] = list.push(o);
@@ -144,7 +145,6 @@ export class KeyMap<T extends { readonly key: string }> {
     this.table = NO_TABLE;
     this.mask = 0;
     this.list = [];
-    this.usedPairs = 0;
   }
 
   /** Rebuilds the table at a size that suits the number of objects, and closes the gaps left by removals. */
@@ -182,7 +182,6 @@ export class KeyMap<T extends { readonly key: string }> {
     }
     this.table = table;
     this.mask = mask;
-    this.usedPairs = count;
   }
 
   /**

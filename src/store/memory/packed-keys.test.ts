@@ -374,3 +374,17 @@ test('a moved record is on no list, and keeps the flags for the pending work of 
   assert.equal(keys.flags(keys.copyResized(a, 0, 1)), COUNTED | DIRTY | CHECKPOINTING);
   assert.equal(keys.toObject(a).flags, COUNTED | DIRTY | CHECKPOINTING);
 });
+
+test('a key that comes and goes takes only one pair of its table', () => {
+  const { keys } = new Table();
+  const name = Buffer.from('lock');
+  for (let n = 0; n < 100; n++) {
+    const address = keys.createRecord(0, 0, name, 0, name.length, 0, 0);
+    keys.add(address);
+    assert.equal(
+      keys['usedPairs'].reduce((sum, pairs) => sum + pairs),
+      1,
+    );
+    keys.remove(address);
+  }
+});

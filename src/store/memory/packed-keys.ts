@@ -184,10 +184,11 @@ export class PackedKeys extends PackedRecords {
     const table = this.tables[t];
     const mask = this.masks[t];
     let i = h & mask;
-    while (table[2 * i + 1] !== 0) i = (i + 1) & mask;
+    // A removed pair is used again. Otherwise a lock or queue that comes and goes would lengthen its own probe sequence.
+    while (table[2 * i + 1] > 0) i = (i + 1) & mask;
+    if (table[2 * i + 1] !== REMOVED_PAIR) this.usedPairs[t]++;
     table[2 * i] = h;
     table[2 * i + 1] = address;
-    this.usedPairs[t]++;
     this.sizes[t]++;
     this.size++;
     this.keyBytes += this.cost(address);
