@@ -8,10 +8,10 @@ import { test } from '../../sim/effort.ts';
 import { inliningBudget } from './compiler.ts';
 import { coreLimit } from './system.ts';
 
-test('a member with four cores inlines as much as a single node', () => {
+test('a member with two cores inlines as much as a single node', () => {
   const single = inliningBudget(false, 1);
-  for (const cores of [0.5, 2, 3.9]) assert.ok(inliningBudget(true, cores) < single, `${cores} cores`);
-  for (const cores of [4, 64]) assert.equal(inliningBudget(true, cores), single);
+  for (const cores of [0.5, 1, 1.9]) assert.ok(inliningBudget(true, cores) < single, `${cores} cores`);
+  for (const cores of [2, 64]) assert.equal(inliningBudget(true, cores), single);
 });
 
 test('a process has the cores that its affinity and the quotas of all its control groups allow', (t) => {

@@ -16,12 +16,12 @@ export function inlineLargerFunctions(): void {
 }
 
 /** With this many cores, the compiler's threads run beside the main thread, and commands do not wait for them. */
-const AMPLE_CORES = 4;
+const AMPLE_CORES = 2;
 
 /**
  * Returns how many bytes of bytecode V8 may inline into one function in all. That is normally twice V8's default, since
- * a command passes through many small functions. A member of a cluster runs several times as much code, so with few
- * cores it allows a third of the default. That makes compiling about three times as cheap, and so shortens the waits
+ * a command passes through many small functions. A member of a cluster runs several times as much code, so with one
+ * core it allows a third of the default. That makes compiling about three times as cheap, and so shortens the waits
  * after a start and during a join. The price is up to a fifth of the speed at full load.
  */
 export function inliningBudget(isMember: boolean, cores: number): number {
