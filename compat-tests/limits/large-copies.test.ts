@@ -1,4 +1,4 @@
-// @isolation exclusive
+// @isolation heavy
 /** Values of 12 MB, and copies of large lists, work in 512 MB of memory, and no client gets an error. */
 import assert from 'node:assert/strict';
 import type { Redis } from 'ioredis';

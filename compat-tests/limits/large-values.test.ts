@@ -1,4 +1,4 @@
-// @isolation exclusive
+// @isolation heavy
 /**
  * Every queue, batch, window and walk works with values of 3 MB in 512 MB of memory. In each row the work completes, no
  * client gets an error, and a fifth of the memory stays free. `large-copies.test.ts` may use that fifth.

@@ -15,9 +15,11 @@ export type Effort = 'usual' | 'long' | 'search';
  * - `shared`: the file runs in real time, as a suite in a process that it shares with other files. Servers and clients
  *   are then loaded and optimised once. It must leave nothing behind.
  * - `process`: the file has a process of its own, beside other files.
+ * - `heavy`: the file has a process of its own, and only files in simulated time run meanwhile. It needs the disk and
+ *   most of the processor, but asserts nothing about time.
  * - `exclusive`: the file has a process of its own, and nothing else runs meanwhile.
  */
-const ISOLATIONS = ['simulated', 'shared', 'process', 'exclusive'] as const;
+const ISOLATIONS = ['simulated', 'shared', 'process', 'heavy', 'exclusive'] as const;
 export type Isolation = (typeof ISOLATIONS)[number];
 
 export interface TestFile {
