@@ -234,7 +234,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'A removal is too large for the disk',
       quotes: [errors.REMOVAL_TOO_LARGE],
-      advice: `**Nothing has changed.** The journal names each removed item, and the disk is too full for that list. Remove
+      advice: `The journal names each removed item, and the disk is too full for that list. Remove
         fewer items with each command ([Shrinking a key on a full disk](../TROUBLE.md#shrinking-a-key-on-a-full-disk)).`,
     },
     {
