@@ -21,6 +21,7 @@ import * as scan from '../../src/commands/keys/scan.ts';
 import * as scriptRun from '../../src/commands/scripting/script-run.ts';
 import * as definitions from '../../src/commands/search/definitions.ts';
 import * as queries from '../../src/commands/search/queries.ts';
+import * as lcs from '../../src/commands/strings/lcs.ts';
 import { Config } from '../../src/config/config.ts';
 import * as bloomShape from '../../src/crdt/collections/bloom-shape.ts';
 import * as shape from '../../src/embed/shape.ts';
@@ -154,7 +155,8 @@ const memory = () => [
   paragraph(`A collection may be larger than the load limit, but commands that need all of it then get \`-OOM\`, such
     as \`HGETALL\`, \`HEXPIRE\` and \`SORT\`. So does a trim that removes that much, and \`DEL\` in a script or
     transaction, so shrink it in steps. A cluster also refuses \`DEL\`, \`SET\`, \`PERSIST\` and \`WATCH\` of it, and
-    all writes between its expiry and its removal.`),
+    all writes between its expiry and its removal. Under an \`allkeys-*\` policy, a collection on disk is always read
+    whole, because eviction must know its size.`),
   paragraph(`Most keys are packed outside of the heap, up to 31 GiB. Keys in use and large collections live on the
     heap, and may fill half of it, whatever \`maxmemory\` is. A value above ${share(plan.HUGE_SHARE)} of the memory
     counts four times, unless a policy evicts keys. The memory of deleted large collections is reused, but mostly
@@ -186,6 +188,9 @@ const residentMemory = () => [
   paragraph(`A node accepts all scripts, libraries and users from its peers and its files, whatever its limit is. A
     change to a library rewrites all of them on disk, and so does a change to a user in a cluster, so both get slow
     with many thousands.`),
+  paragraph(`Each partition of each database takes ${base.SHARD_BYTES} bytes, even if it is empty. A node of a cluster
+    does not start if these exceed its memory or its heap. A single node with many \`databases\` uses fewer partitions
+    instead, and one call of \`SCAN\` in a large database then takes longer.`),
 ];
 
 const connections = () => [
@@ -220,7 +225,8 @@ const keys = () => [
     ['the expiry time of a hash field', `below 2^${Math.log2(base.MAX_TIMED_MS + 1)} ms after 1970`],
     ['random picks with a negative count', count(base.MAX_RANDOM_PICKS)],
     ['one key named again, as in `SUNION`', `${base.FREE_REPEATS} times, and then ${size(base.MAX_REPEATED_BYTES)}`],
-    ["the values of `SORT`'s patterns, or the table of `LCS`", 'the key budget'],
+    ["the values of `SORT`'s patterns", 'the key budget'],
+    ['`LCS`: 4 bytes times the product of both lengths', `the key budget; at most ${size(4 * lcs.MAX_CELLS)}`],
     ['databases', `${count(base.MAX_DATABASES)}, or ${base.BYTE_DATABASES} in a cluster`],
   ]),
   list([
@@ -234,8 +240,8 @@ const keys = () => [
       received, or you \`SET\` the string. With 512 MB, a healthy cluster accepts about 6 MB of edits a second on one
       string.`,
   ]),
-  paragraph(`A full disk also limits [how many items one command may
-    remove](../TROUBLE.md#shrinking-a-key-on-a-full-disk).`),
+  paragraph(`A full disk also limits how many items
+    [one command may remove](../TROUBLE.md#shrinking-a-key-on-a-full-disk).`),
 ];
 
 const scripts = () => [
@@ -355,7 +361,8 @@ const modules = () => [
   paragraph(`A key with too much indexed data can be written, but a search then fails and names it. When the indexes
     take too much memory, searches of the largest get \`-OOM\`. Each GB of heap has room for about 10,000 small
     indexes. An index is built anew when the keys that wait for it take ${share(indexes.BACKLOG_HEAP_SHARE)} of the
-    heap. HNSW silently keeps \`M\` within 4 to 128, and \`EF_CONSTRUCTION\` within 16 to 1,024.`),
+    heap. HNSW silently keeps \`M\` within 4 to 128, and \`EF_CONSTRUCTION\` within 16 to 1,024. In a cluster,
+    the name of a dropped index or alias counts towards the definitions until \`tombstone-grace\` has passed.`),
 ];
 
 const groups = () => [

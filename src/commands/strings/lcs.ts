@@ -11,7 +11,7 @@ const LENGTH_AND_INDEXES = new ReplyError('ERR If you want both the length and i
 const TOO_LARGE = new OwnError('ERR Insufficient memory, failed allocating transient memory for LCS');
 
 /** The largest table of one call, in cells of 4 bytes. */
-const MAX_CELLS = 2 ** 28;
+export const MAX_CELLS = 2 ** 28;
 
 interface Match {
   a: [from: number, to: number];
