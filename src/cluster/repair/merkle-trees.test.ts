@@ -8,7 +8,7 @@ import fc from 'fast-check';
 import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
 import { positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { scaled, scaledTest } from '../../sim/effort.ts';
+import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { withLimits } from '../../sim/faults/limits.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
@@ -200,7 +200,7 @@ scaledTest('an incrementally updated tree has the same sums as one built from sc
 });
 
 for (const change of [null, 'set', 'del', 'create'] as const)
-  scaledTest(`a key that is evicted at any moment of a build is counted once (after ${change ?? 'no write'})`, () =>
+  test(`a key that is evicted at any moment of a build is counted once (after ${change ?? 'no write'})`, () =>
     withLimits({ 'range-page-rows': 1 }, async () => {
       const time = new VirtualTime();
       const node = await Node.open(time);
@@ -226,5 +226,4 @@ for (const change of [null, 'set', 'del', 'create'] as const)
         assert.equal(node.trees.readyCount, PARTITIONS);
         await node.check();
       }
-    }),
-  );
+    }));

@@ -63,8 +63,10 @@ async function setUp(isSole: boolean) {
 /** Expiry times depend on when a command runs. */
 const READS = readsOf('k').filter((line) => !line.includes('EXPIRETIME'));
 
-for (const form of cases(['a string', 'a field'], Object.keys(FORMS)))
-  for (const isSole of cases([false], [false, true]))
+const USUAL_FORMS = ['a string', 'a field'];
+
+for (const form of Object.keys(FORMS))
+  for (const isSole of USUAL_FORMS.includes(form) ? cases([false], [true]) : cases([], [false, true]))
     scaledTest(
       `${form} that has expired gets one event from any write ${isSole ? 'on a single node' : 'in a cluster'}`,
       async () => {
