@@ -4,7 +4,7 @@
  *
  * The forwarding node asks every other member to refuse that coordinator's writes for these commands from now on, and
  * to report which of them it has already accepted. A coordinator drops a forwarded write that no other node accepts
- * (`server/rollback/replica-acks`). So if no member has accepted a write, the command has left no trace and never will.
+ * (`server/commit/replica-acks`). So if no member has accepted a write, the command has left no trace and never will.
  *
  * Invariant: only such a write is sent again, so a forwarded command takes effect at most once.
  *

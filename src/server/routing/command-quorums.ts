@@ -12,9 +12,9 @@ import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
+import type { CurrentCommand } from '../commit/current-command.ts';
 import { isForwarded } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
-import type { CurrentCommand } from '../rollback/current-command.ts';
 import { readWithRetries } from './retried-read.ts';
 
 /** A forwarded write needs this many copies, so that it survives the failure of the node that ran it. */

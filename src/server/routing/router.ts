@@ -16,7 +16,7 @@
  * A connection's commands keep their order wherever they run (`connection-order`). `serving-gate` holds commands back
  * while this node can't serve, and `command-quorums` makes the reads from R replicas.
  *
- * `enter` is called before a command's handler, and `server/rollback/commit` takes over after the handler. `enter` is
+ * `enter` is called before a command's handler, and `server/commit/commit` takes over after the handler. `enter` is
  * on the hot path: it allocates nothing for a single-key read or plain write that can run at once.
  */
 
@@ -33,13 +33,13 @@ import { type Client, SEVERAL } from '../../session/client.ts';
 import type { WaitReason } from '../../session/wait-reasons.ts';
 import { ANYWHERE } from '../../session/written-partitions.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
+import type { CurrentCommand } from '../commit/current-command.ts';
+import type { LaterCommands } from '../commit/later-commands.ts';
+import type { Reruns } from '../commit/reruns.ts';
 import { isForwarded, isInternal, isPinned, isRerun } from '../execution/internal-client.ts';
 import type { Outcome, Runner } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
-import type { CurrentCommand } from '../rollback/current-command.ts';
-import type { LaterCommands } from '../rollback/later-commands.ts';
-import type { Reruns } from '../rollback/reruns.ts';
 import type { CommandQuorums } from './command-quorums.ts';
 import type { ConnectionOrder } from './connection-order.ts';
 import type { GroupCommands } from './group-commands.ts';
