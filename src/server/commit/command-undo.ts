@@ -17,6 +17,8 @@ import type { Runner } from '../execution/runner.ts';
 import { isWrite, type Operation, replicaSetsOf } from './operations.ts';
 import { type DoubtfulWrite, mustBeDropped, wayBack } from './way-back.ts';
 
+type RunnerView = Pick<Runner, 'store' | 'log' | 'output'>;
+
 /** A command whose reply was cancelled before it was sent, with everything needed to undo and rerun the command. */
 export interface Retracted {
   quorumBatch: QuorumBatch;
@@ -33,9 +35,9 @@ export class CommandUndo {
    */
   readonly stats = { undone: 0, dropped: 0, byEvent: 0 };
   private readonly fanOut: FanOut;
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
 
-  constructor(runner: Runner, fanOut: FanOut) {
+  constructor(runner: RunnerView, fanOut: FanOut) {
     this.runner = runner;
     this.fanOut = fanOut;
   }

@@ -32,6 +32,11 @@ import { LateReply } from './late-reply.ts';
 import type { LaterCommands } from './later-commands.ts';
 import type { Operations } from './operations.ts';
 
+type RunnerView = Pick<
+  Runner,
+  'keys' | 'store' | 'table' | 'output' | 'deferred' | 'hasFlushed' | 'dbOf' | 'effects' | 'publisher'
+>;
+
 type ClusterView = Pick<Cluster, 'status' | 'peers' | 'ring' | 'replicator' | 'fanOut' | 'uncommitted'>;
 
 /** A list of length one, so that the loop over a single-key command's keys needs no allocation. */
@@ -54,7 +59,7 @@ interface Deps {
 }
 
 export class Commit {
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly cluster: ClusterView;
   private readonly current: CurrentCommand;
   private readonly operations: Operations;
@@ -73,7 +78,7 @@ export class Commit {
    */
   private readonly announced = new Map<QuorumBatch, Set<() => void>>();
 
-  constructor(runner: Runner, cluster: ClusterView, deps: Deps) {
+  constructor(runner: RunnerView, cluster: ClusterView, deps: Deps) {
     this.runner = runner;
     this.cluster = cluster;
     this.current = deps.current;

@@ -51,6 +51,8 @@ import {
 } from './operations.ts';
 import type { Rollbacks } from './rollbacks.ts';
 
+type RunnerView = Pick<Runner, 'store' | 'output'>;
+
 type ClusterView = Pick<Cluster, 'replicator' | 'uncommitted' | 'reads' | 'fetcher' | 'stateTransfer' | 'flushWrites'>;
 
 const NO_REPLICAS_TO_READ = errorBytes(NO_HOMES_TO_READ);
@@ -66,7 +68,7 @@ export class ReplicaAcks implements QuorumBatchOwner {
   private readonly rollbacks: Rollbacks;
 
   constructor(
-    runner: Runner,
+    runner: RunnerView,
     cluster: ClusterView,
     operations: Operations,
     rollbacks: Rollbacks,

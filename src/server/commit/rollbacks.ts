@@ -45,6 +45,8 @@ import {
 import { byOrder, OperationsByKey } from './operations-by-key.ts';
 import { Reruns } from './reruns.ts';
 
+type RunnerView = Pick<Runner, 'server' | 'store' | 'log' | 'table' | 'output' | 'internalClients'>;
+
 type ClusterView = Pick<
   Cluster,
   'options' | 'replicator' | 'uncommitted' | 'reads' | 'fetcher' | 'stateTransfer' | 'groups' | 'sleep' | 'flushWrites'
@@ -78,7 +80,7 @@ export class Rollbacks {
    */
   readonly stats = { reruns: 0, inDoubt: 0 };
   private readonly receiverOrder: ReceiverOrder;
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly cluster: ClusterView;
   private readonly store: Store;
   private readonly operations: Operations;
@@ -90,7 +92,7 @@ export class Rollbacks {
   readonly laterCommands: LaterCommands;
 
   constructor(
-    runner: Runner,
+    runner: RunnerView,
     cluster: ClusterView,
     operations: Operations,
     commandUndo: CommandUndo,

@@ -6,6 +6,8 @@ import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { Runner, Ticket } from './runner.ts';
 
+type RunnerView = Pick<Runner, 'keys' | 'timers' | 'suspend' | 'retry'>;
+
 /**
  * Returns true if the command is exempt from a pause. CLIENT subcommands are exempt, so that an operator can always
  * inspect clients and end the pause. Another CLIENT PAUSE waits, as in Redis.
@@ -33,9 +35,9 @@ export class ClientPause {
   untilMs = 0;
   readonly waiting = new Map<Client, Ticket>();
   writesOnly = false;
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
 
-  constructor(runner: Runner) {
+  constructor(runner: RunnerView) {
     this.runner = runner;
   }
 

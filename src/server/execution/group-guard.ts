@@ -13,6 +13,8 @@ import type { Argv } from '../../resp/argv.ts';
 import type { KeyGroup } from '../../ring/key-groups.ts';
 import type { Runner } from './runner.ts';
 
+type RunnerView = Pick<Runner, 'server' | 'keys' | 'table'>;
+
 /** An error shows at most this many bytes of a key. */
 const SHOWN_KEY_BYTES = 100;
 
@@ -23,9 +25,9 @@ export class GroupGuard {
    * True if the current command has keys in a group and keys outside of that group, so that it must be split by key.
    */
   isMixed = false;
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
 
-  constructor(runner: Runner) {
+  constructor(runner: RunnerView) {
     this.runner = runner;
   }
 

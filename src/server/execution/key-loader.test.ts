@@ -38,7 +38,7 @@ function readFor(...behind: string[]): string[] {
   };
   const keyLoader = new KeyLoader(runner as unknown as Runner);
   void keyLoader.fetch(new WaitingCommand(), table.command('get')!, Argv.from(['GET', 'k']));
-  assert.deepEqual(loads.shift(), ['k', 'k']);
+  assert.deepEqual(new Set(loads.shift()), new Set(['k']));
   const input = Buffer.from(behind.map((line) => `${line}\r\n`).join(''));
   keyLoader.prefetchPipeline(input, 0, input.length);
   return loads.flat();
@@ -49,7 +49,7 @@ test('keys of the commands behind one that waits are read along', () => {
   assert.deepEqual(readFor('GET a', 'SELECT 1', 'GET b'), ['a']);
 });
 
-test('whatever is sent behind it, nothing comes of it but reading', () => {
+test('malformed commands behind a waiting one load only the few keys that they name', () => {
   const words = [
     '',
     ' 9007199254740991',

@@ -23,6 +23,8 @@ import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import { waitMsFor } from './moving-keys.ts';
 import type { Runner } from './runner.ts';
 
+type RunnerView = Pick<Runner, 'server' | 'keys' | 'store' | 'timers' | 'table' | 'output' | 'dbOf'>;
+
 /** A command with at most this many keys on disk has only the limit `KeyCache.loadLimit`. */
 const FEW_KEYS = 64;
 /** Prefetching for a pipeline ends at this many bytes, because large values would leave memory before their use. */
@@ -55,7 +57,7 @@ function maxBytes(command: Command, reply: number, { limit, objectLimit, loadLim
 }
 
 export class KeyLoader {
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly parser = new RequestParser();
   private readonly argv = new Argv(64);
   /**
@@ -63,7 +65,7 @@ export class KeyLoader {
    */
   private hasMissed = false;
 
-  constructor(runner: Runner) {
+  constructor(runner: RunnerView) {
     this.runner = runner;
   }
 

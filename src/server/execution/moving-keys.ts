@@ -16,6 +16,8 @@ import type { Client } from '../../session/client.ts';
 import { isForwarded, isInternal, isRerun } from './internal-client.ts';
 import type { CommandRouting, Outcome, Runner, Ticket } from './runner.ts';
 
+type RunnerView = Pick<Runner, 'server' | 'keys' | 'timers' | 'table' | 'blocking' | 'suspend' | 'retry' | 'refuseNow'>;
+
 /** Commands wait during this many ms of a move. */
 export const MOVE_WAIT_MS = 2000;
 /** The same for a move that only makes room. Its keys belong to no group, so their clients expect no error. */
@@ -25,17 +27,17 @@ export const ROOM_WAIT_MS = 10_000;
 const READS_INDEX = new Set(['ft.search', 'ft.aggregate', 'ft.info', 'ft.tagvals', 'ft.dropindex']);
 
 /** Returns the ms for which commands may still wait for the move. */
-export function waitMsFor(move: KeyMove, { server }: Runner): number {
+export function waitMsFor(move: KeyMove, { server }: Pick<Runner, 'server'>): number {
   return (move.onlyMakesRoom ? ROOM_WAIT_MS : MOVE_WAIT_MS) - server.listChanges.heldMs;
 }
 
 export class MovingKeys {
   readonly waiting = new Map<Client, Ticket>();
   private timer: Timer | null = null;
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly routing: CommandRouting | null;
 
-  constructor(runner: Runner, routing: CommandRouting | null) {
+  constructor(runner: RunnerView, routing: CommandRouting | null) {
     this.runner = runner;
     this.routing = routing;
     runner.server.listChanges.released.add((move) => {

@@ -8,11 +8,13 @@ import type { Client } from '../../session/client.ts';
 import { isRerun } from './internal-client.ts';
 import type { Runner, Ticket } from './runner.ts';
 
+type RunnerView = Pick<Runner, 'output' | 'suspend' | 'retry'>;
+
 export class OutputWaits {
   private readonly tickets = new Set<Ticket>();
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
 
-  constructor(runner: Runner) {
+  constructor(runner: RunnerView) {
     this.runner = runner;
   }
 

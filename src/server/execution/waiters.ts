@@ -19,6 +19,8 @@ import { NONE, STREAM } from '../../crdt/core/kinds.ts';
 import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Runner } from './runner.ts';
 
+type RunnerView = Pick<Runner, 'keys' | 'store' | 'clock' | 'timers' | 'output'>;
+
 type ClusterView = Pick<Cluster, 'messages' | 'status' | 'routeOf'>;
 
 /** If a woken waiter has not reacted within this many ms, the next waiter is woken in its place. */
@@ -91,11 +93,11 @@ export class Waiters {
   private readonly databaseTasks: (() => void)[] = [];
   private isChecking = false;
   private checksAtTickEnd = false;
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly cluster: ClusterView | null;
   private readonly commands: LocalCommands;
 
-  constructor(runner: Runner, cluster: ClusterView | null, commands: LocalCommands) {
+  constructor(runner: RunnerView, cluster: ClusterView | null, commands: LocalCommands) {
     this.runner = runner;
     this.cluster = cluster;
     this.commands = commands;

@@ -14,6 +14,8 @@ import type { Client, Progress } from '../../session/client.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { Runner, Ticket } from './runner.ts';
 
+type RunnerView = Pick<Runner, 'timers' | 'table' | 'suspend' | 'retry' | 'dbOf'>;
+
 /** A waiting command keeps others from its keys for at most this many ms at a time. */
 export const HOLD_MS = 1500;
 
@@ -38,9 +40,9 @@ export function releaseAfterRetry(progress: Progress, timers: Timers, release: (
 
 export class WriteHolds {
   readonly all = new Set<Hold>();
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
 
-  constructor(runner: Runner) {
+  constructor(runner: RunnerView) {
     this.runner = runner;
   }
 

@@ -20,6 +20,8 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isRerun } from './internal-client.ts';
 import type { Runner, Ticket } from './runner.ts';
 
+type RunnerView = Pick<Runner, 'server' | 'keys' | 'store' | 'timers' | 'table' | 'suspend' | 'retry' | 'dbOf'>;
+
 /** The longest that a command waits for an overloaded store in its turn, and that it then keeps its turn, in ms. */
 const TURN_MS = 20_000;
 /** The longest that a command waits for other keys to leave the memory, in ms. */
@@ -29,9 +31,9 @@ const POLL_MS = 5;
 export class WriteRoom {
   /** Resolves when the last command that has asked for a turn has had it. */
   private lastTurn = Promise.resolve();
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
 
-  constructor(runner: Runner) {
+  constructor(runner: RunnerView) {
     this.runner = runner;
   }
 

@@ -19,6 +19,8 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import { FORGET_MS } from '../../cluster/replication/reply-cache.ts';
 import type { Runner } from '../execution/runner.ts';
 
+type RunnerView = Pick<Runner, 'store' | 'clock' | 'timers'>;
+
 type ClusterView = Pick<
   Cluster,
   'self' | 'peers' | 'rpc' | 'membership' | 'ring' | 'deadLinks' | 'replyCache' | 'sleep'
@@ -45,10 +47,10 @@ export interface FenceResult {
 }
 
 export class Fencing {
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly cluster: ClusterView;
 
-  constructor(runner: Runner, cluster: ClusterView) {
+  constructor(runner: RunnerView, cluster: ClusterView) {
     this.runner = runner;
     this.cluster = cluster;
     const startedAt = runner.clock.monotonic();

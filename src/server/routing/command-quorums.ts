@@ -17,6 +17,8 @@ import { isForwarded } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 import { readWithRetries } from './retried-read.ts';
 
+type RunnerView = Pick<Runner, 'server' | 'keys' | 'store' | 'table' | 'suspend' | 'retry' | 'failWaiting' | 'dbOf'>;
+
 /** A forwarded write needs this many copies, so that it survives the failure of the node that ran it. */
 const FORWARDED_WRITE_COPIES = 2;
 /** The index of the key among the arguments of DGET, DSET and DDEL. */
@@ -25,11 +27,11 @@ const QUORUM_KEY_POSITION = 1;
 export class CommandQuorums {
   /** `freshened` counts the commands that needed a quorum read first. */
   readonly stats = { freshened: 0 };
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly cluster: Cluster;
   private readonly current: CurrentCommand;
 
-  constructor(runner: Runner, cluster: Cluster, current: CurrentCommand) {
+  constructor(runner: RunnerView, cluster: Cluster, current: CurrentCommand) {
     this.runner = runner;
     this.cluster = cluster;
     this.current = current;

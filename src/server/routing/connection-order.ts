@@ -40,6 +40,8 @@ import { type Client, SEVERAL } from '../../session/client.ts';
 import { ANY_KEY, SIGNALS } from '../../session/transaction.ts';
 import type { Runner, Ticket } from '../execution/runner.ts';
 
+type RunnerView = Pick<Runner, 'keys' | 'clock' | 'table' | 'suspend' | 'retry'>;
+
 /**
  * The most keys that are tracked for one connection's commands in flight. Beyond this limit, the connection's next
  * command waits until all earlier commands are answered.
@@ -51,11 +53,11 @@ type ClusterView = Pick<Cluster, 'routes' | 'groups' | 'singleCoordinator'>;
 export class ConnectionOrder {
   /** The number of commands that had to wait for earlier commands of their connection. */
   timesWaited = 0;
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly cluster: ClusterView;
   private waiting: Ticket[] = [];
 
-  constructor(runner: Runner, cluster: ClusterView) {
+  constructor(runner: RunnerView, cluster: ClusterView) {
     this.runner = runner;
     this.cluster = cluster;
   }

@@ -37,6 +37,24 @@ import { MAY_BE_DONE, UNDECIDED } from '../forwarding/forward-frame.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
 
+type RunnerView = Pick<
+  Runner,
+  | 'server'
+  | 'keys'
+  | 'store'
+  | 'table'
+  | 'output'
+  | 'deferred'
+  | 'partsThatAddData'
+  | 'suspend'
+  | 'retry'
+  | 'failWaiting'
+  | 'refuseNow'
+  | 'dbOf'
+  | 'effects'
+  | 'publisher'
+>;
+
 /** The size limit for the writes of one command, which form one entry of the log, in bytes. */
 export const MAX_ENTRY_BYTES = 128 * 1024 * 1024;
 const UNCONFIRMED = errorBytes(NO_GROUP_COORDINATOR);
@@ -46,13 +64,13 @@ const NOTHING_PUBLISHED: readonly Published[] = [];
 export class GroupCommands {
   /** Counters of commands. `replayed` counts the repeats that were answered from their receipts. */
   readonly stats = { logged: 0, inDoubt: 0, replayed: 0 };
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly forwardSender: ForwardSender;
   private readonly forwardReceiver: ForwardReceiver;
   /** The value of `Runner.partsThatAddData` when the current command began. */
   private partsBefore = 0;
 
-  constructor(runner: Runner, forwardSender: ForwardSender, forwardReceiver: ForwardReceiver) {
+  constructor(runner: RunnerView, forwardSender: ForwardSender, forwardReceiver: ForwardReceiver) {
     this.runner = runner;
     this.forwardSender = forwardSender;
     this.forwardReceiver = forwardReceiver;

@@ -26,6 +26,11 @@ import { isInternal } from '../execution/internal-client.ts';
 import type { Runner, Ticket } from '../execution/runner.ts';
 import { releaseAfterRetry } from '../execution/write-holds.ts';
 
+type RunnerView = Pick<
+  Runner,
+  'server' | 'keys' | 'store' | 'clock' | 'timers' | 'suspend' | 'retry' | 'failWaiting' | 'dbOf'
+>;
+
 type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'readiness' | 'peers' | 'replicator'>;
 
 /** A command that loses its leases, or whose grantors fail, is retried for at most this many ms. */
@@ -46,11 +51,11 @@ export class MultiKeyLeases {
   readonly stats = { leaseHolders: 0, waitedForLease: 0 };
   /** The number of commands that are pausing before they repeat a refused lease request. */
   pausing = 0;
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly cluster: ClusterView;
   private committed: Committed[] = [];
 
-  constructor(runner: Runner, cluster: ClusterView) {
+  constructor(runner: RunnerView, cluster: ClusterView) {
     this.runner = runner;
     this.cluster = cluster;
   }

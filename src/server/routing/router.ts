@@ -50,6 +50,22 @@ import { hasAllArguments, scatter } from './scatter.ts';
 import type { ServingGate } from './serving-gate.ts';
 import type { WaitForReplicas } from './wait-for-replicas.ts';
 
+type RunnerView = Pick<
+  Runner,
+  | 'keys'
+  | 'store'
+  | 'clock'
+  | 'timers'
+  | 'table'
+  | 'output'
+  | 'groupGuard'
+  | 'placeholderForForwarded'
+  | 'suspend'
+  | 'retry'
+  | 'refuseNow'
+  | 'dbOf'
+>;
+
 /** The value of `CurrentCommand.partition` for a command that uses more than one key. */
 const SEVERAL_PARTITIONS = -1;
 
@@ -76,7 +92,7 @@ interface Deps {
 export class Router {
   /** Counters of commands that ran here as coordinator (`local`), and as a replica (`replicaReads`). */
   readonly stats = { local: 0, replicaReads: 0 };
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly cluster: Cluster;
   private readonly current: CurrentCommand;
   private readonly gate: ServingGate;
@@ -90,7 +106,7 @@ export class Router {
   private readonly waitForReplicas: WaitForReplicas;
   private readonly groupCommands: GroupCommands;
 
-  constructor(runner: Runner, cluster: Cluster, deps: Deps) {
+  constructor(runner: RunnerView, cluster: Cluster, deps: Deps) {
     this.runner = runner;
     this.cluster = cluster;
     this.current = deps.current;

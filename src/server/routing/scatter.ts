@@ -16,6 +16,8 @@ import type { Client } from '../../session/client.ts';
 import type { Runner } from '../execution/runner.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
 
+type RunnerView = Pick<Runner, 'output' | 'placeholderForForwarded'>;
+
 /** Returns the number of arguments for each key, including the key: 1 for MGET, and 2 for MSET. */
 const stepOf = (command: Command) => command.spec.keys![0].range!.step;
 
@@ -32,7 +34,7 @@ export function hasAllArguments(command: Command, argv: Argv, positions: readonl
  */
 export function scatter(
   forwardSender: ForwardSender,
-  runner: Runner,
+  runner: RunnerView,
   client: Client,
   command: Command,
   argv: Argv,

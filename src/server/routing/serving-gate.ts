@@ -20,16 +20,18 @@ import { isForwarded } from '../execution/internal-client.ts';
 import type { Outcome, Runner, Ticket } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 
+type RunnerView = Pick<Runner, 'suspend' | 'retry' | 'refuseNow'>;
+
 export class ServingGate {
   /** True once this node is shutting down. A command that began now would reach no replica. */
   hasStopped = false;
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly cluster: Cluster;
   private readonly forwardReceiver: ForwardReceiver;
   /** The commands that wait until this node is ready to serve, after its start or after a stall. */
   private readonly waitingForStart: Ticket[] = [];
 
-  constructor(runner: Runner, cluster: Cluster, forwardReceiver: ForwardReceiver) {
+  constructor(runner: RunnerView, cluster: Cluster, forwardReceiver: ForwardReceiver) {
     this.runner = runner;
     this.cluster = cluster;
     this.forwardReceiver = forwardReceiver;

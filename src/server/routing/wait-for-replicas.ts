@@ -24,6 +24,8 @@ import type { Client } from '../../session/client.ts';
 import { WrittenPartitions } from '../../session/written-partitions.ts';
 import type { Runner } from '../execution/runner.ts';
 
+type RunnerView = Pick<Runner, 'server' | 'keys' | 'store' | 'clock' | 'timers' | 'blocking'>;
+
 type ClusterView = Pick<Cluster, 'self' | 'options' | 'peers' | 'rpc' | 'ring' | 'routes' | 'stateTransfer' | 'trees'>;
 
 /**
@@ -78,11 +80,11 @@ export class WaitForReplicas {
   /** The time at which a script on this node last used an undeclared key, in monotonic ms. */
   unnamedKeyUsedAt: number;
   private readonly startedAt: number;
-  private readonly runner: Runner;
+  private readonly runner: RunnerView;
   private readonly cluster: ClusterView;
   private readonly ledgers = new WeakMap<Client, Ledger>();
 
-  constructor(runner: Runner, cluster: ClusterView) {
+  constructor(runner: RunnerView, cluster: ClusterView) {
     this.runner = runner;
     this.cluster = cluster;
     this.startedAt = this.unnamedKeyUsedAt = runner.clock.monotonic();

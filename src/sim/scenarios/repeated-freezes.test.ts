@@ -4,6 +4,7 @@
  * abandoned command, and still answers.
  */
 import assert from 'node:assert/strict';
+import { STARVED } from '../../base/errors.ts';
 import { cases, scaledTest, test } from '../effort.ts';
 import { FailoverScene } from './failover-scene.ts';
 
@@ -72,7 +73,7 @@ test('a node that freezes again and again refuses commands after a few freezes',
         s.resume(node);
         await s.time.sleep(10);
       }
-      assert.match(String(reply), /^-/);
+      assert.equal(reply, `-${STARVED.message}`);
     }
   });
 });
