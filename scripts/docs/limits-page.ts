@@ -219,6 +219,7 @@ const connections = () => [
 const keys = () => [
   '## Keys and commands',
   limitTable([
+    ["a key's name, or a string", 'the [command limit](#limits-that-depend-on-memory), and that of one argument'],
     ['one stream entry', size(base.MAX_STREAM_ENTRY_BYTES)],
     ['siblings that clients make of one key', setting('max-siblings')],
     ['a context from `DGET`', size(base.MAX_TOKEN_CHARS)],

@@ -113,7 +113,7 @@ function otherMetricBlocks(): string[] {
 
 export function metricsPage(): string {
   return pageOf('Metrics and INFO', 'scripts/docs/metrics-page.ts', [
-    paragraph(`This page lists every number that a node reports: the [fields of \`INFO\`](#fields-of-info) that Redis
+    paragraph(`This page lists the [fields of \`INFO\`](#fields-of-info) that Redis
       lacks, each with its Prometheus metric, and the [other metrics](#other-metrics). [MONITORING.md](../MONITORING.md)
       explains which of them to watch, and [GLOSSARY.md](GLOSSARY.md) defines the terms.`),
     paragraph(`Most of Gramme's own fields are in the section \`dynamo\`. A node serves its metrics over HTTP if you start it
