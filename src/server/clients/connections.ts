@@ -73,11 +73,9 @@ export class Connections {
   private overloadedAt: number | null = null;
   /** Clients whose input is held back until fewer commands or replies are in flight. */
   private readonly heldClients = new Set<Client>();
-  /**
-   * Clients whose remaining input waits for the next turn of the event loop. Those that disconnect meanwhile are also
-   * added to `disconnectedClients`, and are closed after their input has run.
-   */
+  /** Clients whose remaining input waits for the next turn of the event loop. */
   private readonly yieldedClients = new Set<Client>();
+  /** Clients whose socket has closed, and whose remaining input still runs. */
   private readonly disconnectedClients = new Set<Client>();
   /** The time at which each warning about HTTP or TLS traffic on the client port was last logged, in monotonic ms. */
   private readonly warnedAt = new Map<string, number>();
@@ -154,6 +152,7 @@ export class Connections {
     client.input.buffer = null;
     this.clients.delete(client.id);
     this.heldClients.delete(client);
+    this.disconnectedClients.delete(client);
     this.output.queues.onClientGone(client);
     this.onGone(client);
   }
@@ -162,12 +161,11 @@ export class Connections {
   private onInputEnd(client: Client): void {
     if (client.isClosed) return;
     const isAbandoned = this.thaw?.drops(client) ?? false;
+    client.input.hasEnded = true;
     if (client.input.isStopped) client.input.buffer = null;
-    // A blocked client is closed at once, because nobody may be left to receive the element that it waits for. So is a
-    // client held by CLIENT PAUSE, whose abandoned command must not run after the pause.
-    if (isAbandoned || client.suspension.blockId !== 0 || this.dispatch.clientPause.waiting.has(client)) {
-      this.close(client, false);
-    } else this.closeWhenAnswered(client);
+    // A blocked client is closed at once, because nobody may be left to receive the element that it waits for.
+    if (isAbandoned || client.suspension.blockId !== 0) this.close(client, false);
+    else this.closeWhenAnswered(client);
   }
 
   /** Closes a client when the commands that it has begun have their replies. */
@@ -179,7 +177,12 @@ export class Connections {
   private closeIfAnswered(client: Client): void {
     const { suspension, input } = client;
     const hasMore = suspension.isWaiting || input.isHeld || (input.awaitsOutput && input.buffer !== null);
-    if (suspension.closesAfterReply && !hasMore) this.close(client, true);
+    // An abandoned command must not run after a pause.
+    if (input.hasEnded && this.dispatch.clientPause.waiting.has(client)) this.close(client, false);
+    else if (this.disconnectedClients.has(client)) {
+      const goesOn = this.yieldedClients.has(client) || (input.hasEnded && hasMore && suspension.blockId === 0);
+      if (!goesOn) this.onClose(client);
+    } else if (suspension.closesAfterReply && !hasMore) this.close(client, true);
   }
 
   /** Stops each client's input at its next request. Returns the function that lets the input run. */
@@ -315,24 +318,25 @@ export class Connections {
     this.server.timers.endOfTick(() => {
       this.yieldedClients.delete(client);
       if (!client.isClosed) this.releaseInput(client);
-      if (!this.yieldedClients.has(client) && this.disconnectedClients.delete(client)) this.onClose(client);
     });
     return true;
   }
 
   /**
    * Handles a closed socket. As in Redis, commands that were already read still run if their client disconnects without
-   * waiting for the replies.
+   * waiting for the replies. They may wait on the way only if the client had closed its side in order. A client whose
+   * connection has broken will send them again, so they must not run later.
    */
   private onDisconnect(client: Client): void {
     if (!client.isClosed && this.thaw?.drops(client)) this.onClose(client);
+    if (client.isClosed) return;
     this.disconnectedClients.add(client);
-    if (client.input.awaitsOutput && !client.isClosed) {
+    if (client.input.awaitsOutput) {
       client.input.awaitsOutput = false;
       this.dispatch.beginTick();
       this.resumeInput(client);
     }
-    if (!this.yieldedClients.has(client) && this.disconnectedClients.delete(client)) this.onClose(client);
+    this.closeIfAnswered(client);
   }
 
   private releaseInput(client: Client): void {
@@ -382,18 +386,27 @@ export class Connections {
 
   /**
    * Frees unused buffers, enforces the limits on client buffers, and closes clients that have been idle for `timeout`
-   * seconds. Waiting clients, monitors and subscribers never count as idle. The server calls this periodically.
+   * seconds. The server calls this periodically.
    */
   cron(now: number, periodMs: number): void {
     trimSpareBuffers();
     this.largeCommands.age(this.isThrottled ? 0 : periodMs);
     this.releaseHeldInput();
     this.limits.enforce(now);
-    const timeoutMs = this.server.config.num('timeout') * 1000 || Number.POSITIVE_INFINITY;
+    for (const client of this.clients.values()) if (client.input.isPaused) this.readOnIfStuck(client);
+    const timeoutMs = this.server.config.num('timeout') * 1000;
+    if (timeoutMs > 0) this.closeIdle(now, timeoutMs);
+  }
+
+  /** Closes idle clients. A client is not idle while it listens, or waits for the server to read, run or answer. */
+  private closeIdle(now: number, timeoutMs: number): void {
+    const withHeldOutput = this.output.clientsWithHeldOutput();
     for (const client of this.clients.values()) {
-      if (client.input.isPaused) this.readOnIfStuck(client);
-      const waits = client.suspension.isWaiting || client.isMonitor || client.subscriptions !== null;
-      if (!waits && now - client.lastMs > timeoutMs) this.close(client, false);
+      if (client.isMonitor || client.subscriptions !== null) continue;
+      const { input, output, suspension } = client;
+      const awaitsRun = suspension.isWaiting || input.isHeld || input.isStopped || this.isThrottled;
+      if (awaitsRun || withHeldOutput.has(client) || output.isWaiting || client.isBehind) input.waitedMs = now;
+      else if (now - Math.max(client.lastMs, input.waitedMs) > timeoutMs) this.close(client, false);
     }
   }
 

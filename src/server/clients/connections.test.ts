@@ -1,0 +1,111 @@
+// @isolation simulated
+/** Tests what becomes of a client's waiting commands when the client closes its connection, or seems to be idle. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { SimCluster } from '../../sim/cluster.ts';
+
+const TIMEOUT_MS = 20_000;
+
+class Scene extends SimCluster {
+  /** Sends a pipeline on a new connection. Returns the replies, or the kinds of their failures. */
+  async send(lines: string[], at = this.machines[0], client = this.client()) {
+    const commands = lines.map((line) => line.split(' '));
+    const outcomes = await client.pipeline(at.address, commands, TIMEOUT_MS);
+    return outcomes.map((outcome) => (outcome.kind === 'ok' ? outcome.reply : outcome.kind));
+  }
+
+  /** Sends `INCR cold` and further commands, and ends the connection while the first one waits for the disk. */
+  async leaveDuringWait(lines: string[], how: 'half-close' | 'close and reset' | 'reset') {
+    const [{ server, disk }] = this.machines;
+    await this.send(['SET cold 0']);
+    await server!.store.reload();
+    disk.hang = { parts: ['reads'], onlySyncs: false };
+    const client = this.client();
+    const replies = this.send(['INCR cold', ...lines], this.machines[0], client);
+    await this.time.sleep(50);
+    const waiting = [...server!.clients.values()].find(({ suspension }) => suspension.isWaiting)!;
+    if (how !== 'reset') client['connection']!.halfClose();
+    await this.time.sleep(50);
+    if (how !== 'half-close') waiting.connection.destroy();
+    await this.time.sleep(50);
+    disk.endHang();
+    await this.time.sleep(500);
+    assert.ok(waiting.isClosed);
+    return replies;
+  }
+}
+
+function play(nodes: number, settings: [string, string][], steps: (s: Scene) => Promise<void>): Promise<void> {
+  const s = new Scene({ seed: 1, nodes, settings });
+  return s.play(() => steps(s));
+}
+
+for (const how of ['half-close', 'close and reset'] as const) {
+  test(`a pipeline that waits runs to its end after a ${how}`, () =>
+    play(1, [], async (s) => {
+      await s.leaveDuringWait(['MULTI', 'INCR a', 'EXEC', 'INCR b'], how);
+      assert.deepEqual(await s.send(['MGET cold a b']), [['1', '1', '1']]);
+    }));
+
+  for (const pop of ['BLPOP q 0', 'BLMOVE q taken LEFT LEFT 0', 'BLMPOP 5 1 q LEFT'])
+    test(`${pop} does not block after a ${how}`, () =>
+      play(1, [], async (s) => {
+        const replies = await s.leaveDuringWait([pop, 'INCR later'], how);
+        assert.deepEqual(replies, [how === 'half-close' ? 1 : 'unknown', 'unknown', 'unknown']);
+        assert.deepEqual(await s.send(['RPUSH q job', 'LLEN q', 'GET later']), [1, 1, null]);
+      }));
+
+  test(`a command that meets CLIENT PAUSE after a ${how} never runs`, () =>
+    play(1, [], async (s) => {
+      await s.leaveDuringWait(['CLIENT PAUSE 100 WRITE', 'INCR later'], how);
+      assert.deepEqual(await s.send(['GET later']), [null]);
+    }));
+}
+
+test('a blocking command that finds an element answers a client that has half-closed', () =>
+  play(1, [], async (s) => {
+    assert.deepEqual(await s.leaveDuringWait(['RPUSH q job', 'BLPOP q 0'], 'half-close'), [1, 1, ['q', 'job']]);
+  }));
+
+test('the waiting commands of a connection that has broken never run', () =>
+  play(1, [], async (s) => {
+    await s.leaveDuringWait(['INCR b'], 'reset');
+    assert.deepEqual(await s.send(['MGET cold b']), [['0', null]]);
+  }));
+
+for (const nodes of [1, 3])
+  test(`timeout spares a client between the end of its wait and its reply, with ${nodes} nodes`, () =>
+    play(
+      nodes,
+      [
+        ['timeout', '1'],
+        ['appendfsync', 'always'],
+      ],
+      async (s) => {
+        const queues = Array.from({ length: 120 }, (_, i) => `q${i}`);
+        const popped = queues.map((queue) => s.send([`BLPOP ${queue} 0`]));
+        await s.time.sleep(3000);
+        // The replies wait for the journal, while the server looks for idle clients.
+        const [{ disk }] = s.machines;
+        disk.hang = { parts: ['journal'], onlySyncs: false };
+        for (const queue of queues) {
+          void s.send([`RPUSH ${queue} job`]);
+          await s.time.sleep(2);
+        }
+        disk.endHang();
+        assert.deepEqual(
+          await Promise.all(popped),
+          queues.map((queue) => [[queue, 'job']]),
+        );
+        await s.time.sleep(2000);
+        assert.equal(s.machines[0].server!.clients.size, 0);
+      },
+    ));
+
+test('timeout spares a client whose command is at another node', () =>
+  play(3, [['timeout', '1']], async (s) => {
+    await s.time.sleep(3000);
+    const [coordinator, other] = s.homes('k');
+    await s.send(['CLIENT PAUSE 1800 WRITE'], coordinator);
+    assert.deepEqual(await s.send(['INCR k'], other), [1]);
+  }));
