@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SimCluster } from '../../sim/cluster.ts';
+import { SLOW_DISK } from '../../sim/world/disk.ts';
 
 const TIMEOUT_MS = 20_000;
 
@@ -86,13 +87,11 @@ for (const nodes of [1, 3])
         const popped = queues.map((queue) => s.send([`BLPOP ${queue} 0`]));
         await s.time.sleep(3000);
         // The replies wait for the journal, while the server looks for idle clients.
-        const [{ disk }] = s.machines;
-        disk.hang = { parts: ['journal'], onlySyncs: false };
+        for (const { disk } of s.machines) disk.times = SLOW_DISK;
         for (const queue of queues) {
           void s.send([`RPUSH ${queue} job`]);
-          await s.time.sleep(2);
+          await s.time.sleep(7);
         }
-        disk.endHang();
         assert.deepEqual(
           await Promise.all(popped),
           queues.map((queue) => [[queue, 'job']]),
