@@ -99,7 +99,7 @@ export const CORNERS: Topics = {
   ],
   'Blocking commands and streams': [
     '`BLPOP` and similar commands serve the client that has waited longest, whichever node it is connected to. If that node dies while the client waits, no element has been taken.',
-    'If the client of `BLPOP`, `BRPOP`, `BLMPOP`, `BZPOPMIN`, `BZPOPMAX` or `BZMPOP` disconnects after its pop and before the reply, the elements are put back. A key that the pop had emptied then comes back with its TTL. If that write is refused, the elements are lost, as they can be in Redis, and the node logs a warning.',
+    'If the client of `BLPOP`, `BRPOP`, `BLMPOP`, `BZPOPMIN`, `BZPOPMAX` or `BZMPOP` disconnects after its pop and before its reply is ready, the elements are put back, and the rest of its pipeline does not run. The elements of several such clients may change their order. A key that the pop had emptied then comes back with its TTL. If that write is refused, the elements are lost, as they can be in Redis, and the node logs a warning.',
     'A waiting client is served soon after the write, so a command directly behind that write may take the element first. On a single node the waiting client comes first, as in Redis.',
     'The sequence numbers that `XADD` generates, for `*` and for an id such as `123-*`, have gaps and need not begin at 0, so that the two sides of a network partition create different ids.',
   ],

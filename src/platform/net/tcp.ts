@@ -12,6 +12,7 @@
 import * as dns from 'node:dns/promises';
 import * as fs from 'node:fs';
 import * as net from 'node:net';
+import { constants } from 'node:os';
 import { clearTimeout, setImmediate, setTimeout } from 'node:timers';
 import * as tls from 'node:tls';
 import { formatAddress } from '../../base/address.ts';
@@ -96,6 +97,8 @@ class SocketConnection implements Connection {
   private queued = 0;
   /** True if output has been pending since the handler was last told of a drain. */
   private owesDrain = false;
+  /** True after `EPIPE`, which shows that the other end had closed in order. A paused socket has not reported that. */
+  private hasBrokenPipe = false;
   private readonly backlog = new WriteBacklog((bytes) => this.send(bytes));
 
   /** @param make makes the socket. If that can't read into the shared buffer, `readData` must be called */
@@ -114,10 +117,12 @@ class SocketConnection implements Connection {
     const gone = () => {
       const { handler } = this;
       this.handler = NOBODY;
+      if (this.hasBrokenPipe && !socket.readableEnded) handler.onEnd();
       handler.onClose();
     };
     // `close` is emitted a tick later. Until then a blocked client could still be given data, which would be lost.
-    socket.on('error', () => {
+    socket.on('error', ({ code }: NodeJS.ErrnoException) => {
+      this.hasBrokenPipe ||= code === 'EPIPE';
       socket.destroy();
       gone();
     });
@@ -158,8 +163,9 @@ class SocketConnection implements Connection {
     } else {
       const { WriteWrap, streamBaseState, kLastWriteWasAsync } = streamWrap!;
       this.request ??= new WriteWrap();
-      if (handle.writeBuffer!(this.request, bytes) !== 0) {
-        socket.destroy();
+      const status = handle.writeBuffer!(this.request, bytes);
+      if (status !== 0) {
+        this.onWriteFailed(status);
         return true;
       }
       if (streamBaseState[kLastWriteWasAsync] === 0) return true;
@@ -168,6 +174,11 @@ class SocketConnection implements Connection {
     }
     this.owesDrain = true;
     return false;
+  }
+
+  private onWriteFailed(status: number): void {
+    this.hasBrokenPipe ||= !this.socket.destroyed && status === -constants.errno.EPIPE;
+    this.socket.destroy();
   }
 
   /** Writes to the socket's stream. A TLS socket keeps a buffer as large as its largest write, so it gets pieces. */
@@ -197,7 +208,7 @@ class SocketConnection implements Connection {
     this.queued += bytes.length;
     request.oncomplete = (status) => {
       this.queued -= bytes.length;
-      if (status < 0) this.socket.destroy();
+      if (status < 0) this.onWriteFailed(status);
       else this.onWritten();
     };
   }

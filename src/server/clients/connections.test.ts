@@ -108,3 +108,30 @@ test('timeout spares a client whose command is at another node', () =>
     await s.send(['CLIENT PAUSE 1800 WRITE'], coordinator);
     assert.deepEqual(await s.send(['INCR k'], other), [1]);
   }));
+
+for (const nodes of [1, 3])
+  test(`a half-close amid pipelined pops loses no element, with ${nodes} nodes`, () =>
+    play(nodes, [['appendfsync', 'always']], async (s) => {
+      for (const { disk } of s.machines) disk.times = SLOW_DISK;
+      for (let delayMs = 0; delayMs < 60; delayMs += 5) {
+        const client = s.client();
+        await s.send(['DEL q', 'RPUSH q a b c d'], s.machines[0], client);
+        const replies = s.send(['LPOP q', 'BLPOP q 0', 'BLPOP q 0'], s.machines[0], client);
+        await s.time.sleep(delayMs);
+        client['connection']!.halfClose();
+        await s.time.sleep(2000);
+        const taken = (await replies).flat().filter((word) => word !== 'q' && word !== 'unknown');
+        assert.deepEqual([taken, ...(await s.send(['LRANGE q 0 -1']))].flat(), ['a', 'b', 'c', 'd']);
+      }
+    }));
+
+for (const wait of ['WAIT 3 0', 'WAITAOF 0 3 0'])
+  test(`the commands behind an abandoned ${wait} never run`, () =>
+    play(3, [], async (s) => {
+      const client = s.client();
+      const replies = s.send(['SET k first', wait, 'SET k late'], s.machines[0], client);
+      await s.time.sleep(1000);
+      client['connection']!.halfClose();
+      assert.equal((await replies)[2], 'unknown');
+      assert.deepEqual(await s.send(['GET k']), ['first']);
+    }));

@@ -163,9 +163,11 @@ export class Connections {
     const isAbandoned = this.thaw?.drops(client) ?? false;
     client.input.hasEnded = true;
     if (client.input.isStopped) client.input.buffer = null;
-    // A blocked client is closed at once, because nobody may be left to receive the element that it waits for.
-    if (isAbandoned || client.suspension.blockId !== 0) this.close(client, false);
-    else this.closeWhenAnswered(client);
+    if (isAbandoned) this.close(client, false);
+    else {
+      this.dispatch.blocking.dismiss(client);
+      this.closeWhenAnswered(client);
+    }
   }
 
   /** Closes a client when the commands that it has begun have their replies. */

@@ -114,6 +114,8 @@ export class WaitForReplicas {
       const end = (error?: unknown) => {
         blocking.replicaWaits.delete(client);
         blocking.setBlocked(client, false);
+        // The client has given up, and may have sent newer writes elsewhere. As in Redis, its later commands never run.
+        if (isLate && client.input.hasEnded) client.input.buffer = null;
         client.extraMs = began - clock.monotonic();
         timer.cancel();
         limit?.cancel();
@@ -144,8 +146,8 @@ export class WaitForReplicas {
         judge();
       };
       const again = () => {
-        if (client.isClosed || client.suspension.closesAfterReply) return end();
         isLate = true;
+        if (client.isClosed || client.suspension.closesAfterReply) return end();
         this.runner.server.tracking.giveDeferred(client);
         timer = timers.after(RETRY_MS, again);
         check();
