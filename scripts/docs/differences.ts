@@ -79,7 +79,7 @@ export const CORNERS: Topics = {
     '`SWAPDB` is refused.',
   ],
   Reads: [
-    'With more nodes than replicas (N), a replica that answers a read does not know that a key is leased. For one network delay after `RENAME a b`, a client may therefore read `b` and then still find `a`. This cannot happen to writes, to `DGET`, to commands that name both keys, or to reads that begin after `RENAME` has replied.',
+    'With more nodes than replicas (N), a replica that answers a read does not know that a key is leased. For one network delay after `RENAME a b`, a client may therefore read `b` and then still find `a`. This cannot happen to writes, to `DGET`, or to reads that begin after `RENAME` has replied. Of the commands that name both keys, only those that run in parts, such as `MGET` and `EXISTS`, may find both or neither.',
     'While the ring changes, a former replica may not know of the new replicas yet. For one network delay its reads may miss writes. Its own writes go to both the old and the new replicas.',
     'If a node answers a read in a pipeline and fails just before a later write of that pipeline, the read keeps its answer, although no other replica has confirmed it. The read gets `TRYAGAIN` instead if the outcome of a write in the pipeline is unknown.',
   ],

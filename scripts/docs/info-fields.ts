@@ -129,7 +129,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       commands_answered_by_receipts:
         'Commands on a group that were repeated here after a failover, and got their original replies.',
       commands_freshened:
-        'Commands that first read from R replicas, because the coordinator might have missed a write.',
+        'Commands that first read from R replicas, because the coordinator might have missed a write, or because of their option `R`.',
       commands_in_doubt: 'Commands whose clients were told `it may have run`.',
       commands_under_way: "Clients' commands that are in flight: accepted, and not answered yet.",
       inputs_held: "Times that a client's input had to wait for commands in flight.",
@@ -171,7 +171,8 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       reruns: 'Commands that were run again.',
       acks_with_news: 'Acknowledgements from replicas that had newer state than the coordinator.',
       reads_compared: 'Reads for which this node compared its copy with that of a replica.',
-      quorum_reads: 'Reads of R replicas, made because the coordinator might have missed a write.',
+      quorum_reads:
+        'Reads of R replicas, made because the coordinator might have missed a write, or for the option `R`.',
       quorum_reads_hedged: 'Quorum reads that asked a further node because the first ones were slow.',
       quorum_reads_failed: 'Quorum reads that too few replicas answered.',
       reads_with_1_sibling: 'Reads that found a single version of their key.',
