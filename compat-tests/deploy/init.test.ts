@@ -14,6 +14,7 @@ import { FOLDER, interpreter, needing, pythonWith } from '../clients/programs/in
 import { Child } from '../harness/child.ts';
 import { atEnd, type Scope } from '../harness/scope.ts';
 import { DEADLINE_MS, eventually, sleep } from '../harness/waiting.ts';
+import { blocksOf } from '../manual/pages.ts';
 import { installPackage } from './installed-package.ts';
 import { isolate, scratchDirectory } from './isolation.ts';
 import { forwardPorts, LinuxHost } from './linux-host.ts';
@@ -150,7 +151,7 @@ longTest('three machines form a cluster by name, get a fourth and new certificat
     const [queue, events] = parts;
     await Promise.all(parts.map((part) => part.waitUntilReady()));
     assert.equal(await (await queue.add('double', { n: 21 })).waitUntilFinished(events), 42);
-    assert.ok(Array.isArray(await queue.getWorkers()));
+    assert.equal((await queue.getWorkers()).length, 1);
   });
   const runsJobs = async (t: Scope, query: string, worker: string[], program: string[]) => {
     const url = `rediss://app:${login.password}@${addresses[0]}/0${query}`;
@@ -177,6 +178,13 @@ longTest('three machines form a cluster by name, get a fourth and new certificat
     needing('the Ruby gem sidekiq', interpreter('ruby', '-e', 'require "sidekiq"'), async (ruby, t) => {
       const worker = [ruby, '-S', 'sidekiq', '-r', './sidekiq_jobs.rb', '-c', '5'];
       assert.deepEqual(await runsJobs(t, '', worker, [ruby, 'sidekiq_jobs.rb']), { sum: 1225, retries: 1, waiting: 0 });
+    }),
+  );
+  await t.test(
+    "the manual's Sentinel client for redis-py logs in with TLS",
+    needing('the Python package redis', pythonWith('redis'), async (python) => {
+      fs.writeFileSync(`${operator.cwd}/visits.py`, blocksOf('docs/CLIENTS.md', 'python')[0]);
+      assert.equal(await operator.run(`. gramme-cluster/app.env; ${python} visits.py`), '1\n');
     }),
   );
 
@@ -209,6 +217,19 @@ longTest('three machines form a cluster by name, get a fourth and new certificat
   assert.equal(new Set([...before, ...renewed]).size, 8);
   assert.match(hosts[0].read('/etc/gramme/gramme.conf'), /slowlog-max-len 7\n$/);
   await operator.allIsWell(addresses);
+
+  // The password changes as docs/SECURITY.md says, with its call of redis-cli.
+  const asOps = (host: string, command: string) => {
+    const call = blocksOf('docs/SECURITY.md', 'sh').find((code) => code.startsWith('redis-cli -u'))!;
+    return operator.run(`. gramme-cluster/ops.env; ${call.replace('DYNAMO SETTINGS', `-h ${host} ${command}`)}`);
+  };
+  const logins = (password: string) => Promise.all(names.map((name) => asOps(name, `AUTH app ${password}`)));
+  assert.match(await asOps(names[2], 'CONFIG GET cluster-host'), new RegExp(names[2]));
+  assert.equal(await asOps(names[1], "ACL SETUSER app '>next'"), 'OK\n');
+  assert.deepEqual([...(await logins('next')), ...(await logins(login.password))], Array(8).fill('OK\n'));
+  assert.equal(await asOps(names[2], `ACL SETUSER app '<${login.password}'`), 'OK\n');
+  assert.deepEqual(await logins('next'), Array(4).fill('OK\n'));
+  for (const reply of await logins(login.password)) assert.match(reply, /WRONGPASS/);
   for (const check of loads) await check();
 });
 

@@ -407,10 +407,10 @@ export function errorsPage(): string {
     paragraph(`This page lists the errors that Gramme adds to those of Redis. For each one it says whether the command has
       changed anything, and what to do. Errors that Redis also has mean the same here, and errors about the arguments of a
       single command explain themselves.`),
-    paragraph(`A client needs only two rules. After \`NOREPLICAS\`, \`TRYAGAIN\`, \`CLUSTERDOWN\`, \`LOADING\`, \`READONLY\` or
+    paragraph(`Two rules tell a client whether it may send a command again. After \`NOREPLICAS\`, \`TRYAGAIN\`, \`CLUSTERDOWN\`, \`LOADING\`, \`READONLY\` or
       \`MOVED\`, nothing has changed, and it is safe to send the command again. Some clients do that by themselves. After
       \`NOREPLICAS_INDOUBT\` or a broken connection, the command [may have taken effect](#the-command-may-have-taken-effect).
-      [\`in-doubt-code\`](../CLIENTS.md#writes-that-may-have-run) changes that code to \`INDOUBT\`. \`INFO errorstats\` counts both under \`errorstat_NOREPLICAS\`.`),
+      [\`in-doubt-code\`](../CLIENTS.md#writes-that-may-have-run) changes that code to \`INDOUBT\`. \`INFO errorstats\` counts both under \`errorstat_NOREPLICAS\`. Do not repeat a write after any other error before you have read its entry.`),
     paragraph(`As in Redis, a script or transaction keeps its other writes when one of its commands fails with an error
       such as \`WRONGTYPE\`. An error on this page that says that nothing has changed
       [undoes the whole script or transaction](LIMITS.md#scripts-and-transactions) instead. In the texts, \`<...>\` marks a
