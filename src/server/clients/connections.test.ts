@@ -34,6 +34,28 @@ class Scene extends SimCluster {
     assert.ok(waiting.isClosed);
     return replies;
   }
+
+  /** Stops these machines while a pop of one of two elements waits for the disk, and its client has left. */
+  async stopDuringPop(pop: string, stopping: Scene['machines']) {
+    const [machine] = this.machines;
+    const client = this.client();
+    await this.send(['RPUSH q job', 'ZADD z 1 job'], machine, client);
+    for (const { disk } of this.machines) disk.hang = { parts: ['journal'], onlySyncs: true };
+    const replies = this.send([pop], machine, client);
+    await this.time.sleep(50);
+    client['connection']!.halfClose();
+    await this.time.sleep(50);
+    const stopped = Promise.all(stopping.map((each) => this.stop(each)));
+    await this.time.sleep(400);
+    for (const { disk } of this.machines) disk.endHang();
+    await stopped;
+    const warnings = machine.log!.last.filter((line) => line.includes('could not be put back')).length;
+    await Promise.all(stopping.map((each) => this.start(each)));
+    await this.time.sleep(5000);
+    assert.deepEqual(await replies, ['unknown']);
+    const [inList, inSet] = await this.send(['LLEN q', 'ZCARD z']);
+    return { elements: Number(inList) + Number(inSet), warnings };
+  }
 }
 
 function play(nodes: number, settings: [string, string][], steps: (s: Scene) => Promise<void>): Promise<void> {
@@ -135,3 +157,46 @@ for (const wait of ['WAIT 3 0', 'WAITAOF 0 3 0'])
       assert.equal((await replies)[2], 'unknown');
       assert.deepEqual(await s.send(['GET k']), ['first']);
     }));
+
+const POPS = ['BLPOP q 0', 'BRPOP q 0', 'BLMPOP 0 1 q LEFT', 'BZPOPMIN z 0', 'BZPOPMAX z 0', 'BZMPOP 0 1 z MIN'];
+
+for (const pop of POPS) {
+  for (const nodes of [1, 3])
+    test(`a stop puts back what ${pop} has taken for a client that has left, with ${nodes} nodes`, () =>
+      play(nodes, [['appendfsync', 'always']], async (s) => {
+        assert.deepEqual(await s.stopDuringPop(pop, [s.machines[0]]), { elements: 2, warnings: 0 });
+      }));
+
+  // The key's coordinator may have stopped before the element comes back.
+  test(`a stop of three nodes puts back what ${pop} has taken, or warns`, () =>
+    play(3, [['appendfsync', 'always']], async (s) => {
+      const { elements, warnings } = await s.stopDuringPop(pop, s.machines);
+      assert.equal(elements + warnings, 2);
+    }));
+}
+
+for (const nodes of [1, 3])
+  for (const command of [
+    'BLMOVE q taken LEFT LEFT 0',
+    'BRPOPLPUSH q taken 0',
+    'XREAD BLOCK 0 STREAMS s 0',
+    'XREADGROUP GROUP g c BLOCK 0 STREAMS s >',
+  ])
+    test(`${command} is answered after a half-close if it need not block, with ${nodes} nodes`, () =>
+      play(nodes, [['appendfsync', 'always']], async (s) => {
+        for (const { disk } of s.machines) disk.times = SLOW_DISK;
+        const sendAndClose = async () => {
+          const client = s.client();
+          await s.send(['PING'], s.machines[0], client);
+          const replies = s.send([command, 'INCR later'], s.machines[0], client);
+          await s.time.sleep(0);
+          client['connection']!.halfClose();
+          return replies;
+        };
+        await s.send(['XGROUP CREATE s g 0 MKSTREAM']);
+        assert.deepEqual(await sendAndClose(), ['unknown', 'unknown']);
+        await s.send(['RPUSH q job', 'XADD s 1-1 job 1']);
+        const [found, later] = await sendAndClose();
+        assert.match(JSON.stringify(found), /job/);
+        assert.equal(later, 1);
+      }));
