@@ -53,6 +53,23 @@ test('each node has a key of its own, and announces what its certificate has', a
   assert.equal(new Set(['ca.key', ...THREE.map((host) => `${host}/node.key`)].map(read)).size, 4);
 });
 
+test('an alias is in every certificate, also after --add and --renew, until others are given', async (t) => {
+  const aliases = ['--alias', 'DB.example.org', '--alias', '10.0.0.100', '--alias', 'fd00:0::64', '--alias', THREE[0]];
+  const { init, read } = await cluster(t, [...THREE, ...aliases]);
+  const hosts = [...THREE, 'fourth'];
+  const namesOf = (host: string) => new X509Certificate(read(`${host}/node.crt`)).subjectAltName!.split(', ').slice(1);
+  const shared = ['DNS:db.example.org', 'IP Address:10.0.0.100', 'IP Address:FD00:0:0:0:0:0:0:64'];
+  const expected = [shared, ...Array(3).fill([...shared, `DNS:${THREE[0]}`])];
+  for (const args of [['--add', 'fourth'], ['--renew']]) {
+    assert.equal((await init(...args)).code, 0);
+    assert.deepEqual(hosts.map(namesOf), expected);
+  }
+  assert.match((await init('--renew', '--alias', 'db:6379')).said, /has a port/);
+  assert.deepEqual(hosts.map(namesOf), expected);
+  assert.equal((await init('--renew', '--alias', 'other')).code, 0);
+  assert.deepEqual(hosts.map(namesOf), Array(4).fill(['DNS:other']));
+});
+
 test('the certificates pass the strict checks of OpenSSL', { skip: needs('openssl') }, async (t) => {
   const { out } = await cluster(t, [...THREE, `${'a'.repeat(63)}.example.org`]);
   for (const file of Object.keys(contents(out)).filter((name) => name.endsWith('node.crt')))

@@ -63,15 +63,25 @@ export function flawOf({ certificate, key }: Identity): string | null {
   return expiryOf(certificate).getTime() <= Date.now() ? 'the authority has expired' : null;
 }
 
-/** Issues a certificate that a node can present both as a server and as a client of other nodes. */
-export function issue(authority: Identity, { name, isAddress }: Host, key: string): Promise<Identity> {
+/** Returns the names and addresses for which a certificate is valid. Throws if it is no certificate. */
+export function namesIn(certificate: string): string[] {
+  const extension = new x509.X509Certificate(certificate).getExtension(x509.SubjectAlternativeNameExtension);
+  return (extension?.names.items ?? []).filter(({ type }) => type === 'dns' || type === 'ip').map(({ value }) => value);
+}
+
+/**
+ * Issues a certificate that a node can present both as a server and as a client of other nodes.
+ * @param aliases the further names by which clients reach the node, such as that of a load balancer
+ */
+export function issue(authority: Identity, host: Host, aliases: readonly Host[], key: string): Promise<Identity> {
+  const names = new Map([host, ...aliases].map(({ name, isAddress }) => [name, isAddress ? 'ip' : 'dns'] as const));
   const extensions = [
     new x509.BasicConstraintsExtension(false, undefined, true),
     new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
     new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth, x509.ExtendedKeyUsage.clientAuth]),
-    new x509.SubjectAlternativeNameExtension([{ type: isAddress ? 'ip' : 'dns', value: name }]),
+    new x509.SubjectAlternativeNameExtension([...names].map(([value, type]) => ({ type, value }))),
   ];
-  return sign(`Gramme node ${name}`.slice(0, MAX_COMMON_NAME_LENGTH), key, NODE_DAYS, extensions, authority);
+  return sign(`Gramme node ${host.name}`.slice(0, MAX_COMMON_NAME_LENGTH), key, NODE_DAYS, extensions, authority);
 }
 
 /** @param issuer null if the certificate signs itself */

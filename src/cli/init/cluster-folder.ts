@@ -10,7 +10,7 @@ import { tryOr } from '../../base/errors.ts';
 import { Config, parseConfigText } from '../../config/config.ts';
 import { fileBytes } from '../../config/file-text.ts';
 import { UsageError } from '../client/usage-error.ts';
-import { flawOf, type Identity, isForAnother } from './certificates.ts';
+import { flawOf, type Identity, isForAnother, namesIn } from './certificates.ts';
 import { type Host, readHost } from './hosts.ts';
 import { appEnv, CLIENT_PROGRAM, opsEnv } from './logins.ts';
 import { MODES, type NewFile } from './new-files.ts';
@@ -132,6 +132,14 @@ export class ClusterFolder {
     // An included file is on the node's machine.
     const config = new Config(parseConfigText(text, () => [], file));
     return { host, text, config, isLocal: isLoopback(host.name) && config.get('bind') === host.name };
+  }
+
+  /** Returns the names that a node's certificate has beside the node's own. A missing or damaged one has none. */
+  readAliases(host: Host): Host[] {
+    const read = () => namesIn(fs.readFileSync(this.pathOf(host.folder, 'node.crt'), 'utf8'));
+    return tryOr(read, [])
+      .map(readHost)
+      .filter(({ name }) => name !== host.name);
   }
 
   /** Returns the private key of a node, or null if the operator has removed it from the folder. */

@@ -20,6 +20,11 @@ export function addInitCommand(program: Command): void {
       (text, earlier: string[] = []) => [...earlier, text],
     )
     .option('--cache <size>', 'evict the least recently used keys above this size, such as 2gb')
+    .option(
+      '--alias <host>',
+      'put a further name or address into every certificate, such as that of a load balancer; repeat it for more',
+      (text, earlier: string[] = []) => [...earlier, text],
+    )
     .option('--local', 'write files for a rehearsal on this machine; the hosts are 127.0.0.11, 127.0.0.12 and so on')
     .addOption(
       new Option('--add', 'write folders for further nodes of the cluster in --out').conflicts([

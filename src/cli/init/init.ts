@@ -8,7 +8,7 @@ import { Config } from '../../config/config.ts';
 import { NO_GROUPS } from '../../ring/key-groups.ts';
 import { printLine, printProgress } from '../client/node-options.ts';
 import { UsageError } from '../client/usage-error.ts';
-import { expiryOf, issue, newAuthority, newKey } from './certificates.ts';
+import { expiryOf, type Identity, issue, newAuthority, newKey } from './certificates.ts';
 import { ClusterFolder } from './cluster-folder.ts';
 import { checkHosts, type Host, readHost } from './hosts.ts';
 import { MODES, type NewFile, writeAll } from './new-files.ts';
@@ -20,6 +20,7 @@ export interface InitOptions {
   profile?: 'durable' | 'cache';
   group?: string[];
   cache?: string;
+  alias?: string[];
   local?: boolean;
   add?: boolean;
   renew?: boolean;
@@ -65,6 +66,25 @@ function readGroups(texts: readonly string[]): Choices['groups'] {
   return groups;
 }
 
+/** Returns the files of new nodes, and the time at which their certificates expire. */
+async function newNodes(
+  folder: ClusterFolder,
+  authority: Identity,
+  hosts: readonly Host[],
+  aliases: readonly Host[],
+  configOf: (host: Host) => string | Buffer,
+): Promise<{ files: NewFile[]; expiry: Date }> {
+  const files: NewFile[] = [];
+  let expiry = new Date();
+  for (const host of hosts) {
+    folder.expectRoomFor(host);
+    const node = await issue(authority, host, aliases, newKey());
+    for (const file of folder.nodeFiles(host, configOf(host), node, authority)) files.push(file);
+    expiry = expiryOf(node.certificate);
+  }
+  return { files, expiry };
+}
+
 async function found(folder: ClusterFolder, hosts: readonly Host[], options: InitOptions): Promise<Report> {
   const isLocal = options.local === true;
   checkHosts(hosts, isLocal);
@@ -75,16 +95,10 @@ async function found(folder: ClusterFolder, hosts: readonly Host[], options: Ini
   const newSecret = () => randomBytes(SECRET_BYTES).toString('hex');
   const secrets = { cluster: newSecret(), ops: newSecret(), app: newSecret() };
   const authority = await newAuthority();
-  const files = folder.topFiles(authority, hosts, secrets);
-  let expiry = new Date();
-  for (const host of hosts) {
-    folder.expectRoomFor(host);
-    const node = await issue(authority, host, newKey());
-    const config = configFor(host, isLocal ? folder.pathOf(host.folder) : null, choices, secrets);
-    for (const file of folder.nodeFiles(host, config, node, authority)) files.push(file);
-    expiry = expiryOf(node.certificate);
-  }
-  writeAll(files);
+  const { files, expiry } = await newNodes(folder, authority, hosts, options.alias?.map(readHost) ?? [], (host) =>
+    configFor(host, isLocal ? folder.pathOf(host.folder) : null, choices, secrets),
+  );
+  writeAll([...folder.topFiles(authority, hosts, secrets), ...files]);
   return afterFounding(
     { out: folder.given, hosts, isLocal, expiry, authorityExpiry: expiryOf(authority.certificate) },
     choices,
@@ -101,26 +115,19 @@ async function add(folder: ClusterFolder, hosts: readonly Host[], options: InitO
   const busPort = model.config.num('cluster-port') || PORTS.bus;
   const seeds = [...earlier, ...hosts].map(({ name }) => formatAddress(name, busPort));
   const wasSingle = earlier.length === 1 && model.config.list('cluster-seeds').length === 1;
-  const files = wasSingle ? folder.grownFiles(model.host, seeds) : [];
-  const grown = files.length > 0 ? model.host : null;
-  let expiry = new Date();
-  for (const host of hosts) {
-    folder.expectRoomFor(host);
-    const node = await issue(authority, host, newKey());
-    const config = Buffer.from(
-      configLike(model.text, host, isLocal ? folder.pathOf(host.folder) : null, seeds),
-      'latin1',
-    );
-    for (const file of folder.nodeFiles(host, config, node, authority)) files.push(file);
-    expiry = expiryOf(node.certificate);
-  }
-  writeAll(files);
+  const grownFiles = wasSingle ? folder.grownFiles(model.host, seeds) : [];
+  const grown = grownFiles.length > 0 ? model.host : null;
+  const aliases = options.alias?.map(readHost) ?? folder.readAliases(model.host);
+  const { files, expiry } = await newNodes(folder, authority, hosts, aliases, (host) =>
+    Buffer.from(configLike(model.text, host, isLocal ? folder.pathOf(host.folder) : null, seeds), 'latin1'),
+  );
+  writeAll([...grownFiles, ...files]);
   const written = { out: folder.given, hosts, isLocal, expiry, authorityExpiry: expiryOf(authority.certificate) };
   return afterAdding(written, model, earlier.length + hosts.length, grown);
 }
 
 /** A node keeps its key, so that a single file changes, and the folder never has a key and a certificate that differ. */
-async function renew(folder: ClusterFolder, named: readonly Host[]): Promise<Report> {
+async function renew(folder: ClusterFolder, named: readonly Host[], options: InitOptions): Promise<Report> {
   const authority = folder.readAuthority();
   const all = folder.readHosts();
   const isAmong = (list: readonly Host[], { name }: Host) => list.some((host) => host.name === name);
@@ -132,7 +139,8 @@ async function renew(folder: ClusterFolder, named: readonly Host[]): Promise<Rep
   for (const host of hosts) {
     const key = folder.readKey(host);
     const pathOf = (name: string) => folder.pathOf(host.folder, name);
-    const node = await issue(authority, host, key ?? newKey()).catch((error: Error) => {
+    const aliases = options.alias?.map(readHost) ?? folder.readAliases(host);
+    const node = await issue(authority, host, aliases, key ?? newKey()).catch((error: Error) => {
       throw new Error(`${pathOf('node.key')} is no usable key (${error.message}). Remove it to get a new one`);
     });
     if (key === null) files.push({ path: pathOf('node.key'), content: node.key, mode: MODES.secret });
