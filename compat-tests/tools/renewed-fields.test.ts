@@ -2,15 +2,36 @@
 /** A following import tells the expiry of a key or hash field from its deletion, and spares what was renewed. */
 import assert from 'node:assert/strict';
 import { describe } from 'node:test';
+import { REPORT_MS } from '../../src/cli/migrate/moved-writes.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { OTHER_RELEASES } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startRedis } from '../harness/start.ts';
-import { eventually } from '../harness/waiting.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 import { follow, interrupt, PROMPT, say } from './support.ts';
 
 const fieldsOf = async (node: TestNode, key: string) => ((await node.call('HKEYS', key)) as string[]).sort().join();
+
+let lastMark = 0;
+
+/** Sets a key at the source twice. The second value arrives after all that the tool has read for earlier commands. */
+async function passMarks(source: TestNode, target: TestNode, key: string): Promise<void> {
+  for (const mark of [String(++lastMark), String(++lastMark)]) {
+    await source.call('SET', key, mark);
+    await eventually(async () => assert.equal(await target.call('GET', key), mark));
+  }
+}
+
+/**
+ * Waits until a moved program may write. On a slow machine the tool checks a change again `REPORT_MS` after it has
+ * arrived, and would take the program's write for one that the change may have overwritten.
+ */
+async function passChecks(source: TestNode, target: TestNode, key: string): Promise<void> {
+  await passMarks(source, target, key);
+  await sleep(REPORT_MS);
+  await passMarks(source, target, key);
+}
 
 for (const { name, program, skip } of OTHER_RELEASES)
   test(`${name}: the expiry of a field spares a renewed one, and a deletion does not`, { skip }, async (t) => {
@@ -32,10 +53,7 @@ for (const { name, program, skip } of OTHER_RELEASES)
     );
     await eventually(async () => assert.deepEqual(await target.call('MGET', 'mark', 'done'), [null, '1']));
     // A late target makes the tool copy keys again, which must be over before the moved program writes.
-    for (const turn of ['2', '3']) {
-      await source.call('SET', 'done', turn);
-      await eventually(async () => assert.equal(await target.call('GET', 'done'), turn));
-    }
+    await passChecks(source, target, 'done');
     await say(
       target,
       'HSETEX h EX 900 FIELDS 2 renewed 2 deleted 2; HSET h written 2; HSET renamed a 2; HSET last b 2',
@@ -61,14 +79,10 @@ describe('an expiry at the source', { concurrency: 4 }, () => {
       await say(source, ONLY_REPLICATES);
       const tool = follow(scope, { url: source.url.replace('//', `//${login}`) }, target, ...options);
       await tool.printed('up to date');
-      let turn = 0;
-      /** Runs commands at the source. The second mark arrives after all that the tool has read for them. */
-      const copied = async (lines: string) => {
+      /** Runs commands at the source, and waits until the tool has dealt with them. */
+      const copied = async (lines: string, pass = passChecks) => {
         await say(source, lines);
-        for (const mark of [String(++turn), String(++turn)]) {
-          await source.call('SET', 'mark', mark);
-          await eventually(async () => assert.equal(await target.call('GET', 'mark'), mark));
-        }
+        await pass(source, target, 'mark');
       };
       const expired = () => eventually(async () => assert.doesNotMatch(String(await source.call('KEYS', '*')), /gone/));
       return { source, target, tool, copied, expired };
@@ -77,9 +91,9 @@ describe('an expiry at the source', { concurrency: 4 }, () => {
     for (const way of [[], ['--scan']])
       longTest(`${name}: spares renewed fields, also in a copied hash ${way}`, { skip }, async (t) => {
         const { source, target, tool, copied, expired } = await start(t, way);
-        await copied(`HSET h renewed 1 kept 1 goes 1 stays 1; HPEXPIRE h 4000 FIELDS 3 renewed kept goes; COPY h copy
-          HSET deleted a 1 b 1; HEXPIRE deleted 900 FIELDS 2 a b; HSET gone a 1; HPEXPIRE gone 4100 FIELDS 1 a
-          HSET unmet a 1 b 1; HPEXPIRE unmet 4000 FIELDS 1 a; HEXPIRE unmet 900 NX FIELDS 2 a b`);
+        await copied(`HSET h renewed 1 kept 1 goes 1 stays 1; HPEXPIRE h 5000 FIELDS 3 renewed kept goes; COPY h copy
+          HSET deleted a 1 b 1; HEXPIRE deleted 900 FIELDS 2 a b; HSET gone a 1; HPEXPIRE gone 5100 FIELDS 1 a
+          HSET unmet a 1 b 1; HPEXPIRE unmet 5000 FIELDS 1 a; HEXPIRE unmet 900 NX FIELDS 2 a b`);
         for (const key of ['h', 'copy'])
           await say(target, `HEXPIRE ${key} 900 FIELDS 1 renewed; HPERSIST ${key} FIELDS 1 kept`);
         await say(target, 'HEXPIRE gone 900 FIELDS 1 a; HEXPIRE unmet 600 FIELDS 1 a');
@@ -92,10 +106,10 @@ describe('an expiry at the source', { concurrency: 4 }, () => {
 
     longTest(`${name}: spares what was made permanent, whatever the source has written`, { skip }, async (t) => {
       const { source, target, tool, copied, expired } = await start(t);
-      await copied(`FLUSHALL; SET gone:count 1 PX 4000; INCR gone:count
-        RPUSH gone:list a b; PEXPIRE gone:list 4000; LPOP gone:list
-        HSET gone:hash a 1; HPEXPIRE gone:hash 4000 FIELDS 1 a; HINCRBY gone:hash a 1
-        RPUSH anew a; PEXPIRE anew 3000; LPOP anew; RPUSH anew b`);
+      await copied(`FLUSHALL; SET gone:count 1 PX 5000; INCR gone:count
+        RPUSH gone:list a b; PEXPIRE gone:list 5000; LPOP gone:list
+        HSET gone:hash a 1; HPEXPIRE gone:hash 5000 FIELDS 1 a; HINCRBY gone:hash a 1
+        RPUSH anew a; PEXPIRE anew 4000; LPOP anew; RPUSH anew b`);
       await say(target, 'PERSIST gone:count; PERSIST gone:list; HPERSIST gone:hash FIELDS 1 a');
       await expired();
       await say(source, 'DEL anew');
@@ -130,7 +144,7 @@ describe('an expiry at the source', { concurrency: 4 }, () => {
 
     longTest(`${name}: names a permanent key if the source can't be asked about it`, { skip }, async (t) => {
       const { target, tool, copied, expired } = await start(t, [], 'copier:secret@');
-      await copied('RPUSH gone:kept a b; PEXPIRE gone:kept 4000; LPOP gone:kept; COPY gone:kept gone:too');
+      await copied('RPUSH gone:kept a b; PEXPIRE gone:kept 5000; LPOP gone:kept; COPY gone:kept gone:too');
       await say(target, 'PERSIST gone:kept');
       await expired();
       tool.signal('SIGINT');
@@ -142,7 +156,7 @@ describe('an expiry at the source', { concurrency: 4 }, () => {
 
     longTest(`${name}: is not mistaken for a transaction that deletes a field and its hash`, { skip }, async (t) => {
       const { source, target, tool, copied } = await start(t);
-      await copied('HSET asked a 1 b 1; HPEXPIRE asked 900 FIELDS 1 a');
+      await copied('HSET asked a 1 b 1; HPEXPIRE asked 900 FIELDS 1 a', passMarks);
       await say(source, 'MULTI; HDEL asked a; DEL asked; EXEC');
       await say(source, 'MULTI; HSET quick a 1 b 1; HPEXPIRE quick 900 FIELDS 1 a; HDEL quick a; DEL quick; EXEC');
       await interrupt(tool);

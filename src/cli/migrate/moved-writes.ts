@@ -24,7 +24,7 @@ import type { Followers } from './followers.ts';
 /** A change is delayed if the last confirmation is older than this, in ms. Closer writes count as concurrent. */
 const DELAYED_MS = 1000;
 /** The report of a write at another node or site is expected within this many ms. */
-const REPORT_MS = 500;
+export const REPORT_MS = 500;
 /** Matches the commands that add to a key or take from a queue, so that the writes at both servers count. */
 const OVERWRITES_NOTHING = /^([hz]?(in|de)cr(by)?|append|[lr](push|pop)x?|pfadd|bf\..*|x.*)$/i;
 const DELAYED = 'it was delayed, and a moved program has written there meanwhile';
