@@ -2,36 +2,15 @@
 /** A following import tells the expiry of a key or hash field from its deletion, and spares what was renewed. */
 import assert from 'node:assert/strict';
 import { describe } from 'node:test';
-import { REPORT_MS } from '../../src/cli/migrate/moved-writes.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { OTHER_RELEASES } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startRedis } from '../harness/start.ts';
-import { eventually, sleep } from '../harness/waiting.ts';
-import { follow, interrupt, PROMPT, say } from './support.ts';
+import { eventually } from '../harness/waiting.ts';
+import { follow, interrupt, PROMPT, passChecks, passMarks, say } from './support.ts';
 
 const fieldsOf = async (node: TestNode, key: string) => ((await node.call('HKEYS', key)) as string[]).sort().join();
-
-let lastMark = 0;
-
-/** Sets a key at the source twice. The second value arrives after all that the tool has read for earlier commands. */
-async function passMarks(source: TestNode, target: TestNode, key: string): Promise<void> {
-  for (const mark of [String(++lastMark), String(++lastMark)]) {
-    await source.call('SET', key, mark);
-    await eventually(async () => assert.equal(await target.call('GET', key), mark));
-  }
-}
-
-/**
- * Waits until a moved program may write. On a slow machine the tool checks a change again `REPORT_MS` after it has
- * arrived, and would take the program's write for one that the change may have overwritten.
- */
-async function passChecks(source: TestNode, target: TestNode, key: string): Promise<void> {
-  await passMarks(source, target, key);
-  await sleep(REPORT_MS);
-  await passMarks(source, target, key);
-}
 
 for (const { name, program, skip } of OTHER_RELEASES)
   test(`${name}: the expiry of a field spares a renewed one, and a deletion does not`, { skip }, async (t) => {

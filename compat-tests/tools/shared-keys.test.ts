@@ -8,8 +8,7 @@ import { noRedis, noReference, startReference } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
-import { eventually } from '../harness/waiting.ts';
-import { follow, interrupt, PROMPT, say } from './support.ts';
+import { follow, interrupt, PROMPT, passChecks, say } from './support.ts';
 
 /** By key: what the source has at first, what a moved program then writes, and what the source writes after that. */
 const CONFLICTS: Record<string, [before: string, moved: string, source: string]> = {
@@ -98,7 +97,8 @@ longTest('a replica repeats commands, so that the writes at both servers count',
   const tool = follow(t, source, target);
   await tool.printed('up to date');
   await say(source, 'HSET h a 1; SET k older');
-  await eventually(async () => assert.equal(await target.call('GET', 'k'), 'older'));
+  await passChecks(source, target, 'mark');
+  assert.equal(await target.call('GET', 'k'), 'older');
   await say(target, 'HSET h b 2; SET k moved; INCR n');
   await sleep(1000);
   await say(source, 'HSET h c 3; SET k newer; INCR n');

@@ -1,12 +1,13 @@
 /** What the tests of the tool share: servers with files, and imports from a running Redis. */
 import assert from 'node:assert/strict';
+import { REPORT_MS } from '../../src/cli/migrate/moved-writes.ts';
 import type { Directives } from '../../src/index.ts';
 import type { Child } from '../harness/child.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
 import type { Scope } from '../harness/scope.ts';
 import { launchTool } from '../harness/tool.ts';
-import { eventually } from '../harness/waiting.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 import { linesOf } from './random-writes.ts';
 
 /** Each partition costs time at every start, backup and restore. */
@@ -29,6 +30,26 @@ export async function say(node: TestNode, lines: string): Promise<void> {
 /** Starts `gramme import --follow`. It ends with a signal, so it needs a process of its own. */
 export function follow(scope: Scope, from: { url: string }, to: TestNode, ...options: string[]): Child {
   return launchTool(scope, ['import', from.url, '--follow', ...to.at, ...options]);
+}
+
+let lastMark = 0;
+
+/** Sets a key at the source twice. The second value arrives after all that the tool has read for earlier commands. */
+export async function passMarks(source: TestNode, target: TestNode, key: string): Promise<void> {
+  for (const mark of [String(++lastMark), String(++lastMark)]) {
+    await source.call('SET', key, mark);
+    await eventually(async () => assert.equal(await target.call('GET', key), mark));
+  }
+}
+
+/**
+ * Waits until a moved program may write. On a slow machine the tool checks a change again `REPORT_MS` after it has
+ * arrived, and would take the program's write for one that the change may have overwritten.
+ */
+export async function passChecks(source: TestNode, target: TestNode, key: string): Promise<void> {
+  await passMarks(source, target, key);
+  await sleep(REPORT_MS);
+  await passMarks(source, target, key);
 }
 
 /** Presses ^C, and asserts that the tool ends without an error. */
