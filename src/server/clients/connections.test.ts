@@ -200,3 +200,19 @@ for (const nodes of [1, 3])
         assert.match(JSON.stringify(found), /job/);
         assert.equal(later, 1);
       }));
+
+test('a BLMOVE that still waits for its key at a half-close never runs, not even after a pause', () =>
+  play(1, [], async (s) => {
+    const [machine] = s.machines;
+    await s.send(['RPUSH q job']);
+    await machine.server!.store.reload();
+    machine.disk.hang = { parts: ['reads'], onlySyncs: false };
+    const client = s.client();
+    const replies = s.send(['BLMOVE q taken LEFT LEFT 0'], machine, client);
+    await s.time.sleep(50);
+    client['connection']!.halfClose();
+    await s.send(['CLIENT PAUSE 1000 WRITE']);
+    machine.disk.endHang();
+    await s.time.sleep(2000);
+    assert.deepEqual([await replies, await s.send(['LLEN q', 'LLEN taken'])], [['unknown'], [1, 0]]);
+  }));
