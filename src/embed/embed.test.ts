@@ -202,6 +202,25 @@ test('a paused node answers when it goes on, and others do without it', async (t
   await cluster.settled();
 });
 
+longTest('a node without peers serves between long blocks of its thread', async (t) => {
+  const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+  for (const shape of [{ nodes: 1 }, { nodes: 1, sites: 2 }]) {
+    const own = await startCluster(shape);
+    t.after(() => own.stop());
+    const redis = connect(t, own.nodes[0]);
+    await redis.ping();
+    // The beacon's thread starts in the background.
+    await sleep(2000);
+    const replies: Promise<unknown>[] = [];
+    for (let i = 0; i < 5; i++) {
+      replies.push(redis.incr('n').catch(String));
+      block(600);
+      await sleep(5);
+    }
+    assert.deepEqual(await Promise.all(replies), [1, 2, 3, 4, 5]);
+  }
+});
+
 test('whoever waits for what takes longer is told why', async () => {
   cluster.pause(2);
   // The others have had no time to notice.

@@ -43,6 +43,15 @@ test('it signals while the main thread is blocked, and closes its connection whe
   await eventually(() => assert.equal(peer.connections, 0));
 });
 
+test('the busy time of a node without links is covered too, so that it does not count as a freeze', async (t) => {
+  const { beacon, plan } = await start(t);
+  beacon.setPlan({ ...plan, targets: [] });
+  await eventually(() => {
+    block(2 * BEACON_MS);
+    assert.ok(beacon.takeCoveredMs() > 0);
+  });
+});
+
 test('the beacon of a paused node is silent, while that of another node in the process works', async (t) => {
   const [paused, other] = [await start(t), await start(t)];
   paused.beacon.setPaused(true);

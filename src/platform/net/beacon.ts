@@ -1,7 +1,7 @@
 /**
  * Implements `ports/beacon` with a worker thread, which tells peers that a node is alive while its main thread is busy.
- * All nodes of a process share one thread, because a thread takes about 10 MB. The thread starts when the first node
- * has a peer, and never keeps the process alive.
+ * All nodes of a process share one thread, because a thread takes about 10 MB. The thread never keeps the process
+ * alive. A node without links needs it too, because only the beacon can tell busy time from a freeze.
  */
 import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -58,7 +58,7 @@ export class ThreadBeacon implements Beacon {
   }
 
   setPlan(plan: BeaconPlan): void {
-    if (this.isStopped || (plan.targets.length === 0 && !users.has(this))) return;
+    if (this.isStopped) return;
     users.add(this);
     clearTimeout(idleTimer);
     try {
