@@ -16,6 +16,10 @@ export type Reply = string | number | null | Error | Reply[];
 
 export const isUnknownCommand = (error: unknown): boolean => /unknown command/i.test((error as Error).message);
 
+/** Returns true for the errors of a server that can't serve at the moment. Some of them leave a write in doubt. */
+export const isTemporary = (error: unknown): boolean =>
+  /^(BUSY |LOADING|MASTERDOWN|TRYAGAIN|CLUSTERDOWN|NOREPLICAS)/.test((error as Error).message);
+
 /** Converts the buffers of a reply into strings with one character per byte. */
 export function latin1(reply: Reply | Buffer): Reply {
   if (Buffer.isBuffer(reply)) return reply.latin1Slice();

@@ -6,7 +6,8 @@
  * years, and shifted back when the import has caught up. Keys that really expired in between are deleted by the
  * replayed commands.
  */
-import type { ToolConnection } from '../client/connection.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { isTemporary, type ToolConnection } from '../client/connection.ts';
 import { KeyReader } from './key-reader.ts';
 import type { Pipeline } from './pipeline.ts';
 
@@ -14,6 +15,9 @@ import type { Pipeline } from './pipeline.ts';
 export const SHIFT_MS = 2100 * 365 * 86_400_000;
 /** Only deadlines within this many ms are shifted, because no import is expected to take longer. */
 const NEAR_MS = 6 * 3_600_000;
+/** After a temporary error of the target, `moveBack` pauses for this many ms and begins again, up to `MAX_TRIES` times. */
+const PAUSE_MS = 500;
+const MAX_TRIES = 60;
 
 /**
  * The common part of the scripts below. A script reads and sets a deadline atomically, because changes keep arriving.
@@ -69,6 +73,8 @@ export function deadlineIn(name: string, args: readonly string[]): number {
       return 0;
   }
 }
+
+type Server = Pick<ToolConnection, 'call'>;
 
 export class TtlShift {
   /** The time up to which deadlines are shifted, or 0 while none are shifted. */
@@ -131,12 +137,18 @@ export class TtlShift {
    * @param isOwn returns true for the keys of this import
    * @param replay the pipeline that goes on replaying commands
    */
-  async moveBack(
-    server: Pick<ToolConnection, 'call'>,
-    isOwn: (key: string) => boolean,
-    replay: Pipeline,
-  ): Promise<void> {
-    if (this.highest === 0) return;
+  async moveBack(server: Server, isOwn: (key: string) => boolean, replay: Pick<Pipeline, 'answered'>): Promise<void> {
+    for (let tries = 1; this.highest > 0; tries++)
+      try {
+        await this.moveAllBack(server, isOwn, replay);
+      } catch (error) {
+        // A real deadline is never moved, so a repeat does no harm, even after a write in doubt.
+        if (!isTemporary(error) || tries === MAX_TRIES) throw error;
+        await sleep(PAUSE_MS);
+      }
+  }
+
+  private async moveAllBack(server: Server, isOwn: (key: string) => boolean, replay: Pick<Pipeline, 'answered'>) {
     const sha = String(await server.call('SCRIPT', 'LOAD', MOVE_BACK));
     const move = async (key: string) => {
       if (!this.hasFields && Number(await server.call('PEXPIRETIME', key)) <= SHIFT_MS) return;

@@ -11,7 +11,7 @@
  * After a flush, a swap or a broken connection, any key may have changed. `recopy` decides what happens then.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ToolConnection } from '../client/connection.ts';
+import { isTemporary, type ToolConnection } from '../client/connection.ts';
 import { type Address, infoFields } from '../client/node-options.ts';
 import { readIndexes } from '../copy/index-reader.ts';
 import { KeyReader, login } from '../copy/key-reader.ts';
@@ -38,8 +38,6 @@ const SILENT_MS = 10_000;
 const LARGE_BYTES = 64 * 1024;
 const REST_BYTES_PER_MS = 256;
 const MAX_REST_MS = 10_000;
-/** Matches the errors of a source that is busy for a while, and still reports all changes. */
-const FOR_NOW = /^(BUSY|LOADING|MASTERDOWN|TRYAGAIN|CLUSTERDOWN|NOREPLICAS)/;
 
 /** The connections to the source. `listener` receives the names of changed keys. */
 interface Link {
@@ -149,7 +147,8 @@ export class TrackingMirror {
 
   private roundUnlessBusy(link: Link): Promise<boolean> {
     return this.round(link).catch((error: Error) => {
-      if (!FOR_NOW.test(error.message)) throw error;
+      // A source that is busy for a while still reports all changes.
+      if (!isTemporary(error)) throw error;
       this.pollAt = 0;
       this.followers.onTrouble(this.source, `${nameOf(this.source)} is busy (${error.message})`);
       return false;
