@@ -4,6 +4,7 @@ import type { Command } from '../../commands/core/table.ts';
 import { mayWrite } from '../../commands/scripting/transactions.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
+import { isInternal } from './internal-client.ts';
 import type { Runner, Ticket } from './runner.ts';
 
 type RunnerView = Pick<Runner, 'keys' | 'timers' | 'suspend' | 'retry'>;
@@ -67,6 +68,7 @@ export class ClientPause {
     this.endIfOver(c.now);
     if (this.untilMs === 0 || (this.writesOnly && !mayWriteAsSent(c, command, argv))) return false;
     c.client.lastCommand = command.fullName;
+    if (isInternal(c.client)) c.client.wasPaused = true;
     this.waiting.set(c.client, this.runner.suspend(c.client, argv, 'pause'));
     return true;
   }
