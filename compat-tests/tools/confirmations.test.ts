@@ -12,7 +12,7 @@ import type { Scope } from '../harness/scope.ts';
 import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { launchTool } from '../harness/tool.ts';
 import { eventually } from '../harness/waiting.ts';
-import { follow, interrupt, PROMPT, say } from './support.ts';
+import { follow, interrupt, PROMPT, passChecks, say } from './support.ts';
 
 const WAYS = [[], ['--scan']];
 
@@ -97,8 +97,8 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
         redis,
         'SET renewed 1 PX 4000; SET written 1 PX 4000; SET goes 1 PX 4000; RPUSH list a; PEXPIRE list 4000',
       );
-      await say(redis, 'LPOP list; RPUSH list b; SET mark 1');
-      await arrives(gramme, 'mark', '1');
+      await say(redis, 'LPOP list; RPUSH list b');
+      await passChecks(redis, gramme, 'mark');
       await say(gramme, 'SET renewed 2 EX 600; SET written 2');
       if (way.length === 0) await say(redis, 'CLIENT KILL TYPE replica; SET k 1 EX 600');
       await arrives(redis, 'goes', null);
@@ -111,6 +111,7 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
       const jobs = 'XADD s 1-1 f v; XADD s 2-1 f v; XADD s 3-1 f v; XGROUP CREATE s g 0; SET k 1';
       const { redis, gramme, tool } = await startFollowing(t, way, jobs);
       await say(gramme, 'XADD s 4-1 moved v; XGROUP CREATE s own 0; SET k moved');
+      await passChecks(redis, gramme, 'mark');
       await say(redis, 'XREADGROUP GROUP g a COUNT 2 STREAMS s >; XACK s g 1-1; XREADGROUP GROUP g a STREAMS s 0');
       await say(redis, 'XGROUP CREATECONSUMER s g b; SELECT 1; SET k other');
       await interrupt(tool);

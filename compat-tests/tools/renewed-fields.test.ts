@@ -37,6 +37,7 @@ for (const { name, program, skip } of OTHER_RELEASES)
       target,
       'HSETEX h EX 900 FIELDS 2 renewed 2 deleted 2; HSET h written 2; HSET renamed a 2; HSET last b 2',
     );
+    await passChecks(source, target, 'done');
     await say(source, 'HDEL h deleted; HDEL counts a; HDEL replaced a; HDEL unmet a; DEBUG SET-ACTIVE-EXPIRE 1');
     const lengths = () => Promise.all(['h', 'last', 'renamed'].map((key) => source.call('HLEN', key)));
     await eventually(async () => assert.deepEqual(await lengths(), [1, 0, 1]));

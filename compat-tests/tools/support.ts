@@ -43,8 +43,8 @@ export async function passMarks(source: TestNode, target: TestNode, key: string)
 }
 
 /**
- * Waits until a moved program may write. On a slow machine the tool checks a change again `REPORT_MS` after it has
- * arrived, and would take the program's write for one that the change may have overwritten.
+ * Separates a change at the source from a moved program's write to the same key, in either order. On a slow machine the
+ * tool checks a change, and again `REPORT_MS` after it has arrived, and would take the two for a conflict.
  */
 export async function passChecks(source: TestNode, target: TestNode, key: string): Promise<void> {
   await passMarks(source, target, key);
