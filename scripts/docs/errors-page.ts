@@ -204,7 +204,10 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     },
     {
       title: 'The node knows no master',
-      quotes: ['MASTERDOWN This node knows no master at the moment. Ask another Sentinel'],
+      quotes: [
+        'MASTERDOWN This node knows no master at the moment. Ask another Sentinel',
+        'IDONTKNOW This node knows no master at the moment. Ask another Sentinel',
+      ],
       advice: `[The Sentinel port](../CLIENTS.md#the-sentinel-port) replies so while its node starts, or reaches no
         majority of the members. Give the client the Sentinel ports of all nodes.`,
     },

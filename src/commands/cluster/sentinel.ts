@@ -109,8 +109,19 @@ function mayBeOldRuby({ client, argv }: CommandContext): boolean {
   return client.libName === '' && argv.str(0) === 'sentinel' && argv.str(1) === 'get-master-addr-by-name';
 }
 
+/**
+ * Returns true if the client may be Predis, which asks the next Sentinel only after the code `IDONTKNOW`. Its older
+ * releases give no name, speak RESP2, and send only the subcommand in lower case.
+ */
+function mayBePredis({ client, argv }: CommandContext): boolean {
+  if (client.libName !== '') return client.libName.startsWith('predis');
+  return client.resp === 2 && argv.str(0) === 'SENTINEL' && argv.str(1) === 'get-master-addr-by-name';
+}
+
+const ASK_ANOTHER = 'This node knows no master at the moment. Ask another Sentinel';
 /** Ruby's redis-client takes this code for a failed connection, and so tries again if no Sentinel names a master. */
-const MASTER_UNKNOWN = new RetryableError('MASTERDOWN This node knows no master at the moment. Ask another Sentinel');
+const MASTER_UNKNOWN = new RetryableError(`MASTERDOWN ${ASK_ANOTHER}`);
+const MASTER_UNKNOWN_TO_PREDIS = new ReplyError(`IDONTKNOW ${ASK_ANOTHER}`);
 
 /** Replies with the master's address. To Redisson, nil means that the name is wrong, and it asks no other Sentinel. */
 function masterAddress(c: CommandContext): void {
@@ -118,7 +129,8 @@ function masterAddress(c: CommandContext): void {
   if (isKnownName && namesMaster(c)) {
     const { host, port } = masterPlace(c);
     replyValue(c.out, [host, String(port)]);
-  } else if (isKnownName && c.client.isSentinel && !mayBeOldRuby(c)) throw MASTER_UNKNOWN;
+  } else if (isKnownName && c.client.isSentinel && !mayBeOldRuby(c))
+    throw mayBePredis(c) ? MASTER_UNKNOWN_TO_PREDIS : MASTER_UNKNOWN;
   else c.out.nilArray();
 }
 

@@ -232,7 +232,17 @@ test('a node that knows no master replies with an error only where a client then
     assert.equal(await send('SENTINEL', 'MASTER', 'm'), '-ERR No such master with that name');
     assert.equal(await s.masterAt(master), master);
     assert.equal(await send('sentinel', 'get-master-addr-by-name', 'm'), null, 'as redis-rb 4 asks');
+    const askAsPredis = async () => String(await send('SENTINEL', 'get-master-addr-by-name', 'm'));
+    assert.match(await askAsPredis(), /^-IDONTKNOW /, 'Predis 1 gives no name');
+    await send('HELLO', '3');
+    assert.match(await askAsPredis(), /^-MASTERDOWN /, "Ruby's redis-client asks in the same words, but in RESP3");
+    for (const name of ['predis', 'predis(laravel_v11)']) {
+      await send('CLIENT', 'SETINFO', 'lib-name', name);
+      assert.match(await askAsPredis(), /^-IDONTKNOW /, name);
+    }
+    await send('HELLO', '2');
     await send('CLIENT', 'SETINFO', 'lib-name', 'ioredis');
+    assert.match(await askAsPredis(), /^-MASTERDOWN /);
     assert.match(String(await send('sentinel', 'get-master-addr-by-name', 'm')), /^-MASTERDOWN /);
   });
 });
