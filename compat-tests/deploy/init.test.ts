@@ -198,6 +198,7 @@ longTest('three machines form a cluster by name, get a fourth and new certificat
     enableTLSForSentinelMode: true,
   });
   const loads = [countOn(t, viaSentinel, 'via-sentinel'), countOn(t, connect(names.slice(0, 3), login), 'via-connect')];
+  assert.equal((await viaSentinel.role())[0], 'master', "Predis and Ruby's redis-client check the master so");
   await assert.rejects(viaSentinel.flushall(), /NOPERM/);
   await assert.rejects(viaSentinel.config('SET', 'appendfsync', 'no'), /NOPERM/);
 

@@ -100,7 +100,7 @@ cluster-secret ${secrets.cluster}`,
     `# ops is for you and the gramme tool, and app is for your programs. These are the hashes of their passwords.
 user default off
 user ops on #${hash(secrets.ops)} ~* &* +@all
-user app on #${hash(secrets.app)} ~* &* +@all -@admin +client|list -flushall -flushdb`,
+user app on #${hash(secrets.app)} ~* &* +@all -@admin +client|list +role -flushall -flushdb`,
     `# Every node also acts as a Sentinel. With up to three nodes, one of them runs all commands and is the master.
 sentinel-master-name ${MASTER_NAME}
 sentinel-port ${PORTS.sentinel}
