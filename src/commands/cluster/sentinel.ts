@@ -118,10 +118,11 @@ function mayBePredis({ client, argv }: CommandContext): boolean {
   return client.resp === 2 && argv.str(0) === 'SENTINEL' && argv.str(1) === 'get-master-addr-by-name';
 }
 
-const ASK_ANOTHER = 'This node knows no master at the moment. Ask another Sentinel';
 /** Ruby's redis-client takes this code for a failed connection, and so tries again if no Sentinel names a master. */
-const MASTER_UNKNOWN = new RetryableError(`MASTERDOWN ${ASK_ANOTHER}`);
-const MASTER_UNKNOWN_TO_PREDIS = new ReplyError(`IDONTKNOW ${ASK_ANOTHER}`);
+const MASTER_UNKNOWN = new RetryableError('MASTERDOWN This node knows no master at the moment. Ask another Sentinel');
+const MASTER_UNKNOWN_TO_PREDIS = new ReplyError(
+  'IDONTKNOW This node knows no master at the moment. Ask another Sentinel',
+);
 
 /** Replies with the master's address. To Redisson, nil means that the name is wrong, and it asks no other Sentinel. */
 function masterAddress(c: CommandContext): void {

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { OVERDUE_MS, UNFIT_MS } from '../../server/failover/master-election.ts';
 import { cases, longTest, scaledTest, test } from '../effort.ts';
+import { ErrorReply } from '../world/resp-reader.ts';
 import { DURABLE, switchMessage } from './failover-scene.ts';
 import { SentinelScene, sentinelOf } from './sentinel-scene.ts';
 
@@ -232,17 +233,29 @@ test('a node that knows no master replies with an error only where a client then
     assert.equal(await send('SENTINEL', 'MASTER', 'm'), '-ERR No such master with that name');
     assert.equal(await s.masterAt(master), master);
     assert.equal(await send('sentinel', 'get-master-addr-by-name', 'm'), null, 'as redis-rb 4 asks');
-    const askAsPredis = async () => String(await send('SENTINEL', 'get-master-addr-by-name', 'm'));
-    assert.match(await askAsPredis(), /^-IDONTKNOW /, 'Predis 1 gives no name');
-    await send('HELLO', '3');
-    assert.match(await askAsPredis(), /^-MASTERDOWN /, "Ruby's redis-client asks in the same words, but in RESP3");
-    for (const name of ['predis', 'predis(laravel_v11)']) {
-      await send('CLIENT', 'SETINFO', 'lib-name', name);
-      assert.match(await askAsPredis(), /^-IDONTKNOW /, name);
+    // Predis 1 gives no name. Ruby's redis-client asks in the same words, but in RESP3.
+    const codes = [
+      ['2', '', 'IDONTKNOW'],
+      ['3', '', 'MASTERDOWN'],
+      ['2', 'predis', 'IDONTKNOW'],
+      ['3', 'predis', 'IDONTKNOW'],
+      ['2', 'predis(laravel_v11)', 'IDONTKNOW'],
+      ['2', 'ioredis', 'MASTERDOWN'],
+    ];
+    for (const [resp, name, code] of codes) {
+      const client = s.strictClient();
+      await client.connect(sentinelOf(master).address);
+      const replies = await client.send([
+        ['HELLO', resp],
+        ...(name === '' ? [] : [['CLIENT', 'SETINFO', 'lib-name', name]]),
+        ['SENTINEL', 'get-master-addr-by-name', 'm'],
+      ]);
+      const { reply } = replies.at(-1)!;
+      assert.ok(reply instanceof ErrorReply);
+      assert.equal(reply.message.split(' ')[0], code, `'${name}' in RESP${resp}`);
+      client.close();
     }
-    await send('HELLO', '2');
     await send('CLIENT', 'SETINFO', 'lib-name', 'ioredis');
-    assert.match(await askAsPredis(), /^-MASTERDOWN /);
     assert.match(String(await send('sentinel', 'get-master-addr-by-name', 'm')), /^-MASTERDOWN /);
   });
 });
