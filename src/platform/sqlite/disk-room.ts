@@ -29,6 +29,11 @@ export function sizeOf(file: string): number {
   return tryOr(() => fs.statSync(file).size, 0);
 }
 
+/** Returns true unless twice the reserve is free beside it. A node that has refused writes waits for that much room. */
+export function isShortOf(room: Room): boolean {
+  return room.reserved === 0 || room.free <= 2 * room.reserved;
+}
+
 export class DiskRoom {
   /** The most bytes that one log file may take on this disk. It is known after `measure`. */
   maxLogBytes = 0;
@@ -123,8 +128,7 @@ export class DiskRoom {
     if (!this.data.isTaken) await this.giveUpLog();
     const room = await this.reserve.keep();
     const { finishedTurns } = this.data;
-    // Writes are accepted again only when twice the reserve is free beside it.
-    const isShort = room.reserved === 0 || room.free <= 2 * room.reserved;
+    const isShort = isShortOf(room);
     if (this.data.isTaken || (finishedTurns === this.countedAfterTurns && !isShort)) return room;
     const { pages, empty } = await this.data.pages();
     this.countedAfterTurns = finishedTurns;

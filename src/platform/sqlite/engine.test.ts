@@ -17,6 +17,7 @@ import { TooManyBytes } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { longTest, test } from '../../sim/effort.ts';
 import { readRange } from '../../store/disk/pages.ts';
+import { DiskReserve } from '../os/disk-reserve.ts';
 import { DiskRoom } from './disk-room.ts';
 import { SqliteEngine } from './engine.ts';
 import { sqliteDriver } from './libraries.ts';
@@ -752,3 +753,42 @@ test('on a tight disk the journal takes the pages of its log before the room is 
   assert.ok(fs.statSync(path.join(directory, 'journal.db')).size > 1_000_000);
   await engine.close();
 });
+
+for (const policy of ['everysec', 'always'] as const)
+  test(`the journal returns its empty pages only on a full disk, and keeps its batches, under ${policy}`, async (t) => {
+    let room = { reserved: MB, free: 3 * MB };
+    t.mock.method(DiskReserve.prototype, 'keep', async () => room);
+    t.mock.getter(DiskRoom.prototype, 'free', () => room.free);
+    const directory = freshDirectory();
+    const isLarge = () => fs.statSync(path.join(directory, 'journal.db')).size > 2 * MB;
+    const batchesOf = async (engine: SqliteEngine) => {
+      const batches: string[] = [];
+      await engine.readJournal(async ({ seq, bytes }) => void batches.push(`${seq}: ${bytes.length} of ${bytes[0]}`));
+      return batches;
+    };
+    let engine = await open(directory);
+    await batchesOf(engine);
+    for (let seq = 1; seq <= 30; seq++) await engine.append(seq, Buffer.alloc(100_000, seq), 100_000);
+    await engine.dropJournal(29);
+    await engine.keepRoom();
+    assert.ok(isLarge(), 'the disk has room');
+    await engine.close();
+
+    room = { reserved: MB, free: 2 * MB };
+    engine = await open(directory);
+    await engine.keepRoom();
+    assert.ok(isLarge(), 'the journal has not been verified');
+    await batchesOf(engine);
+    await engine.setSync(policy);
+    await engine.keepRoom();
+    assert.ok(!isLarge());
+    await engine.append(31, Buffer.alloc(10, 31), 10);
+    await engine.syncJournal();
+
+    const afterKill = freshDirectory();
+    fs.cpSync(directory, afterKill, { recursive: true });
+    await engine.close();
+    engine = await open(afterKill);
+    assert.deepEqual(await batchesOf(engine), ['30: 100000 of 30', '31: 10 of 31']);
+    await engine.close();
+  });

@@ -27,7 +27,7 @@ import type {
 import type { Log } from '../../ports/log.ts';
 import { type BackupSource, clearBackups, expectFinished, SqliteBackup } from './backup.ts';
 import { MAKE_NUMBERS } from './digits.ts';
-import { DiskRoom, sizeOf } from './disk-room.ts';
+import { DiskRoom, isShortOf, sizeOf } from './disk-room.ts';
 import {
   confirmed,
   DATA,
@@ -188,7 +188,9 @@ export class SqliteEngine extends RowReader implements Engine {
     // The journal's log keeps its file for reuse. But its pages must not hide how much room the journal needs.
     await this.room.giveUpLog(this.journal.handle, 'PASSIVE');
     if (this.orphans && !this.data.isTaken) await this.data.inTurn(() => this.deleteOrphans()).catch(() => {});
-    return this.room.keep();
+    const room = await this.room.keep();
+    const hasShrunk = isShortOf(room) && (await this.journal.shrink().catch(() => false));
+    return hasShrunk ? this.room.keep() : room;
   }
 
   /** Throws if a file was deleted or moved. Writes to such a file still succeed, but their data would be lost. */

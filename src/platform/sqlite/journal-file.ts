@@ -22,6 +22,8 @@ import { WalSync } from './wal-sync.ts';
 const WAL_PAGES = 1000;
 /** The number of batches that one query reads at startup. */
 const JOURNAL_PAGE_BATCHES = 16;
+/** The most pages in use for which `shrink` rewrites the file. They pass through the log, and appends wait meanwhile. */
+const REWRITTEN_PAGES = 16;
 
 /**
  * Verifies a batch's checksum. Before schema 4 the checksum did not cover the batch's number. Damage to a batch's first
@@ -55,6 +57,8 @@ export class JournalFile {
   private checkpointed = 0;
   /** The backups that have yet to copy the journal. No batch is deleted while there are any. */
   private readonly keeping = new Set<Backup>();
+  /** True once the start has read and verified all batches. */
+  private isRead = false;
 
   constructor(files: DataFiles, room: DiskRoom, node: NodeFile) {
     this.handle = files.handle(JOURNAL);
@@ -217,6 +221,7 @@ export class JournalFile {
   }
 
   private onRead(): void {
+    this.isRead = true;
     this.long.onJournalRead();
     // A process that was killed under another policy may have left long batches unsynced.
     this.isSyncOwed ||= this.policy === 'always' && this.unsynced !== null;
@@ -249,6 +254,21 @@ export class JournalFile {
     // The deletion of the rows must be durable before the files that they point to are removed.
     await this.wal.sync();
     await this.long.drop(upTo);
+  }
+
+  /**
+   * Returns the empty pages of a nearly empty journal to the system, and resolves with true if it has done so. The file
+   * otherwise keeps its largest size, and with it the room that the records of removals have taken on a full disk.
+   */
+  async shrink(): Promise<boolean> {
+    const { handle } = this;
+    if (!this.isRead || handle.isTaken || this.keeping.size > 0) return false;
+    const { pages, empty } = await handle.pages();
+    if (empty <= REWRITTEN_PAGES || pages - empty > REWRITTEN_PAGES || handle.isTaken) return false;
+    await this.write(() => handle.exec('VACUUM'));
+    // The file shrinks only at a WAL checkpoint, and a full disk takes no writes that would cause one.
+    await handle.inTurn(() => handle.exec('PRAGMA wal_checkpoint(PASSIVE)'));
+    return true;
   }
 
   /** Keeps all batches until `releaseFor` is called with the same backup. */
