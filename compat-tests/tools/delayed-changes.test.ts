@@ -11,6 +11,7 @@ import type { Scope } from '../harness/scope.ts';
 import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
 import { eventually } from '../harness/waiting.ts';
+import { linesOf } from './random-writes.ts';
 import { follow, interrupt, PROMPT, say } from './support.ts';
 
 /** This is longer than the delay from which the tool checks changes. */
@@ -38,6 +39,16 @@ const TARGETS: Record<string, (scope: Scope) => Promise<readonly TestNode[]>> = 
   'three nodes': async (scope) => (await startNodes(scope, { count: 3 })).nodes,
   'five nodes with a group': async (scope) => (await startNodes(scope, { count: 5, directives: GROUP })).nodes,
   'two sites': async (scope) => (await startNodes(scope, { count: 1, sites: ['a', 'b'] })).nodes,
+};
+
+/** Changes that wait in the tool while the target does not reply, the keys that they overwrite, and an ACL rule. */
+const WAITING: Record<string, [changes: string, keys: string, sourceRule?: string]> = {
+  'a write to a group': ['SET plain 1; SET s older', 's'],
+  'a write to a group from a source that hides its offset': ['SET plain 1; SET s older', 's', '-info'],
+  'a transaction on a group': ['SET plain 1; MULTI; SET s1 older; SET s2 older; EXEC', 's1 s2'],
+  'a write to both kinds of keys': ['SET plain 1; SET s1 1; MSET s2 older other 1', 's2'],
+  'a write behind one to both kinds': ['SET plain 1; SET s1 1; MSET s2 1 other 1; SET k older', 'k'],
+  'a write behind a full pipeline': [`${'INCR n; '.repeat(1100)}SET k older`, 'k'],
 };
 
 /** Runs `writes` while the tool is suspended. */
@@ -87,7 +98,11 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
         `SET lapsed 0 PXAT ${deadline}; RPUSH list a; PEXPIREAT list ${deadline}
         HSET fields a 0 b 0; HPEXPIREAT fields ${deadline} FIELDS 1 a; SET busy 0`,
       );
-      await eventually(async () => assert.equal(await other.call('GET', 'busy'), '0'));
+      // Writes to a group may arrive after later writes to other keys, so each kind needs its own proof.
+      await eventually(async () => {
+        assert.equal(await other.call('GET', 'busy'), '0');
+        assert.equal(await other.call('PEXPIRETIME', 'list'), deadline);
+      });
       await whileSuspended(tool, async () => {
         await say(source, 'SET busy older; RPUSH list older');
         await say(other, 'SET busy newer');
@@ -171,6 +186,28 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
     const { code, output } = await tool.exited();
     assert.deepEqual([code, output.match(/"\w+": a SET/g)], [1, ['"k": a SET']]);
   });
+
+  for (const [name, [changes, names, rule = '+info']] of Object.entries(WAITING))
+    longTest(`${name} is left out if a program writes its key while it waits in the tool`, async (t) => {
+      const [source, target] = await Promise.all([
+        startRedis(t, { directives: PROMPT }),
+        startNode(t, { mode: 'process', directives: GROUP }),
+      ]);
+      await source.call('ACL', 'SETUSER', 'default', rule);
+      const [tool, keys] = [follow(t, source, target), names.split(' ')];
+      await tool.printed('up to date');
+      await target.pause();
+      await (await source.connect()).pipeline(linesOf(changes).map((line) => ['call', ...line.split(' ')])).exec();
+      await sleep(DELAY_MS);
+      await whileSuspended(tool, async () => {
+        await target.resume();
+        for (const key of keys) await target.call('SET', key, 'newer');
+      });
+      tool.signal('SIGINT');
+      const { code, output } = await tool.exited();
+      for (const key of keys) assert.equal(await target.call('GET', key), 'newer', output);
+      assert.deepEqual([code, output.match(/\w+(?=": a \w+ is left out)/g)], [1, keys], output);
+    });
 
   for (const fault of ['pause', 'kill'] as const)
     longTest(`the repair of a node after a ${fault} holds no delayed change back`, async (t) => {

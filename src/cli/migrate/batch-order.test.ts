@@ -16,7 +16,7 @@ const writerTo = (answer: Answer) =>
   new TargetWriter({ failure: null, call: (...args: Words[]) => answer(args.flat().join(' ')) }, false, null);
 
 const orderFor = async (answer: Answer, groups = 'jobs q') =>
-  new BatchOrder(writerTo(answer), await loadCommands(), new KeyGroups(groups));
+  new BatchOrder(writerTo(answer), await loadCommands(), new KeyGroups(groups), async () => true);
 
 /** Returns the commands that the target gets. Commas separate the commands of a transaction. */
 async function sentFor(changes: readonly string[], groups?: string): Promise<string[]> {

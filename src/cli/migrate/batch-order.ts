@@ -15,11 +15,13 @@ import { isSelect, type TargetWriter } from '../copy/target-writer.ts';
 import { isOfSearch } from '../redis-files/command-rewrites.ts';
 import { placesOf } from './command-keys.ts';
 
-/** A batch ends when this many changes are held back, so that the checks of `moved-writes` are still recent. */
+/** A batch ends when this many changes are held back. */
 const MAX_HELD_CHANGES = 1000;
 
 type Kind = 'plain' | 'held' | 'barrier';
 type Send = () => Promise<void>;
+/** Resolves with false if a command must be left out (`moved-writes`). */
+type Admits = (args: string[]) => Promise<boolean>;
 
 const isMessage = ([name]: readonly string[]) => /^s?publish$/i.test(name);
 
@@ -36,21 +38,30 @@ export class BatchOrder {
   private readonly targetWriter: TargetWriter;
   private readonly table: CommandTable;
   private readonly groups: KeyGroups;
+  private readonly admits: Admits;
 
-  constructor(targetWriter: TargetWriter, table: CommandTable, groups: KeyGroups) {
+  /** @param admits asked just before a command is sent, because a command may be held back for any length of time */
+  constructor(targetWriter: TargetWriter, table: CommandTable, groups: KeyGroups, admits: Admits) {
     this.targetWriter = targetWriter;
     this.table = table;
     this.groups = groups;
+    this.admits = admits;
   }
 
   /** Replays a command, at the latest in `endBatch`. */
   change(args: string[]): Promise<void> {
-    return this.add([args], () => this.targetWriter.change(args));
+    return this.add([args], async () => {
+      if (await this.admits(args)) await this.targetWriter.change(args);
+    });
   }
 
   /** Replays the commands between `MULTI` and `EXEC`, at the latest in `endBatch`. */
   transaction(commands: readonly string[][]): Promise<void> {
-    return this.add(commands, () => this.targetWriter.transaction(commands));
+    return this.add(commands, async () => {
+      const admitted: string[][] = [];
+      for (const args of commands) if (await this.admits(args)) admitted.push(args);
+      await this.targetWriter.transaction(admitted);
+    });
   }
 
   /** Calls `send` after all earlier changes have been sent. */

@@ -70,12 +70,12 @@ export class ChangeStream {
     this.followers = followers;
     this.source = source;
     this.target = target;
-    this.order = new BatchOrder(targetWriter, table, keyGroups);
-    this.expiries = new EarlyExpiries(targetWriter, table, ({ db, key }) => this.admits(db, ['RESTORE', key]));
+    this.order = new BatchOrder(targetWriter, table, keyGroups, (args) => this.admits(args));
+    this.expiries = new EarlyExpiries(targetWriter, table, ({ key }) => this.admits(['RESTORE', key]));
   }
 
-  private admits(db: number, args: string[]): boolean {
-    return this.movedWrites?.admits(db, args) ?? true;
+  private async admits(args: string[]): Promise<boolean> {
+    return this.movedWrites?.admits(args) ?? true;
   }
 
   /** Records a key of a snapshot. */
@@ -123,7 +123,6 @@ export class ChangeStream {
     for await (const bytes of replica.changes()) {
       this.followers.signal.throwIfAborted();
       this.parser.execute(bytes);
-      await movedWrites?.hearAll();
       // The replica's offset passes these bytes only afterwards, so a confirmation covers the writes to key groups too.
       await this.replayBatch().finally(() => this.order.endBatch());
       if (this.transaction !== null) continue;
@@ -147,8 +146,7 @@ export class ChangeStream {
   private async replayBatch(): Promise<void> {
     for (const args of this.commands.splice(0)) {
       this.offset += lengthOf(args);
-      const replayed = this.note(args);
-      if (this.admits(this.db, replayed)) await this.command(replayed);
+      await this.command(this.note(args));
       if (this.transaction !== null || !this.expiries.isRepairDueAt(this.offset)) continue;
       await this.order.barrier(() => this.expiries.repairAt(this.offset));
     }
@@ -185,15 +183,13 @@ export class ChangeStream {
   }
 
   private async command(args: string[]): Promise<void> {
-    const { targetWriter, source, transaction, order } = this;
+    const { targetWriter, transaction, order } = this;
     const name = args[0].toLowerCase();
     if (THEIRS.has(name)) return;
     if (transaction === null || name === 'exec') await this.ownKeys?.makeWayFor(transaction ?? [args], targetWriter);
     if (name === 'multi') this.transaction = [];
     else if (transaction === null)
-      await (this.isPartialFlush(args)
-        ? order.barrier(() => targetWriter.flush(name === 'flushall', (key) => isOf(source, key)))
-        : order.change(args));
+      await (this.isPartialFlush(args) ? order.barrier(() => this.flushPart(args)) : order.change(args));
     else if (name !== 'exec') transaction.push(args);
     else {
       this.transaction = null;
@@ -205,6 +201,11 @@ export class ChangeStream {
   /** Returns true for a flush of one master of a Redis Cluster, which removes only that master's keys. */
   private isPartialFlush(args: readonly string[]): boolean {
     return this.source.slots !== null && /^flush(all|db)$/i.test(args[0]);
+  }
+
+  private async flushPart(args: string[]): Promise<void> {
+    const { targetWriter, source } = this;
+    if (await this.admits(args)) await targetWriter.flush(/^flushall$/i.test(args[0]), (key) => isOf(source, key));
   }
 
   /** Starts shifting TTLs before old data is replayed, such as a snapshot or the changes that a broken link held up. */

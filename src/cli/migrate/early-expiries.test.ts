@@ -12,7 +12,7 @@ const table = new CommandTable(COMMANDS);
 
 /** Returns the deadline with which `DEL k` is replayed after these commands, or null if it is replayed as it is. */
 function deadlineAfter(deadline: number, ...lines: string[]): number | null {
-  const expiries = new EarlyExpiries({ repairedAfter: new Map() } as unknown as TargetWriter, table, () => true);
+  const expiries = new EarlyExpiries({ repairedAfter: new Map() } as unknown as TargetWriter, table, async () => true);
   expiries.begin(false);
   for (const line of [`PEXPIREAT k ${deadline}`, ...lines]) expiries.noteCommand(0, line.split(' '), 0, true);
   const [name, ...rest] = expiries.noteCommand(0, ['DEL', 'k'], 0, true);

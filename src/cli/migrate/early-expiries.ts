@@ -67,7 +67,7 @@ export class EarlyExpiries {
   private readonly targetWriter: TargetWriter;
   private readonly table: CommandTable;
   /** Protects the writes of moved programs. It is asked before a key is read, and again before it is written. */
-  private readonly mayReplace: (place: Place) => boolean;
+  private readonly mayReplace: (place: Place) => Promise<boolean>;
   /** A key's deadline is negated after a write that may have removed it, unless the source has confirmed it since. */
   private readonly deadlines = new KeyNumbers();
   /** The same for fields, by the number of their hash and their name. */
@@ -102,7 +102,7 @@ export class EarlyExpiries {
   /** The readings that wait for the stream, in the order of their offsets. */
   private readonly readings: { offset: number; at: number; read: SnapshotKey }[] = [];
 
-  constructor(targetWriter: TargetWriter, table: CommandTable, mayReplace: (place: Place) => boolean) {
+  constructor(targetWriter: TargetWriter, table: CommandTable, mayReplace: (place: Place) => Promise<boolean>) {
     this.targetWriter = targetWriter;
     this.table = table;
     this.mayReplace = mayReplace;
@@ -308,7 +308,7 @@ export class EarlyExpiries {
     if (this.suspects.size === 0) return;
     await this.targetWriter.pipeline.idle();
     for (const [id, suspect] of this.suspects)
-      if (suspect.deadline > Date.now() + SKEW_MS || !this.mayReplace(suspect)) this.suspects.delete(id);
+      if (suspect.deadline > Date.now() + SKEW_MS || !(await this.mayReplace(suspect))) this.suspects.delete(id);
     try {
       for (const rest = [...this.suspects.values()]; rest.length > 0; ) {
         const [server, some] = [await connect(), rest.splice(-KEYS_AT_ONCE)];
@@ -345,7 +345,7 @@ export class EarlyExpiries {
     while (this.isRepairDueAt(offset)) {
       const { read } = this.readings[0];
       this.noteKey(read);
-      if (this.mayReplace(read)) await this.targetWriter.overwrite(read);
+      if (await this.mayReplace(read)) await this.targetWriter.overwrite(read);
       this.readings.shift();
       if (this.wrong.get(idOf(read)) === read) this.wrong.delete(idOf(read));
     }

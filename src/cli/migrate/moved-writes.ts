@@ -5,7 +5,7 @@
  * (`followers`). If a program has written the key at the target since then, that write may be the newer one. The target
  * reports such writes (`services/pubsub/program-writes.ts`).
  *
- * A change is checked before it is sent, and is then left out. The check is repeated after the target has replied,
+ * A change is checked just before it is sent, and is then left out. The check is repeated after the target has replied,
  * because the program's write may have come in between. The tool can then only name the key.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -25,6 +25,8 @@ import type { Followers } from './followers.ts';
 const DELAYED_MS = 1000;
 /** The report of a write at another node or site is expected within this many ms. */
 export const REPORT_MS = 500;
+/** One wait for the target's reports serves the checks of this many ms, so that a backlog costs few round trips. */
+const HEARD_MS = 100;
 /** Matches the commands that add to a key or take from a queue, so that the writes at both servers count. */
 const OVERWRITES_NOTHING = /^([hz]?(in|de)cr(by)?|append|[lr](push|pop)x?|pfadd|bf\..*|x.*)$/i;
 const DELAYED = 'it was delayed, and a moved program has written there meanwhile';
@@ -42,6 +44,8 @@ export class MovedWrites {
   private reports = [new KeyNumbers(), new KeyNumbers()];
   private renewedAt = 0;
   private lastReportAt = 0;
+  /** When the last wait for the target's reports ended. */
+  private heardAt = 0;
   /** The changes that were admitted since the last call of `checkSent`. */
   private sent: Overwrite[] = [];
   /** The second checks that are under way. */
@@ -88,23 +92,26 @@ export class MovedWrites {
     this.renewedAt = performance.now();
   }
 
-  /** Waits for the target's reports if the next changes are delayed. The tool itself may have been suspended. */
-  async hearAll(confirmedAt = this.confirmedAt): Promise<void> {
-    if (!isDelayedSince(confirmedAt) || this.state !== 'listening') return;
+  /** Waits for the reports that the target has sent so far. The tool itself may have been suspended. */
+  private async hearAll(): Promise<void> {
+    if (this.state !== 'listening') return;
     await this.listener.call('PING').catch((error: Error) => {
       if (this.listener.failure === null) return;
       this.state = 'deaf';
       this.targetWriter.reportFailure(UNCHECKED, error.message);
     });
+    this.heardAt = performance.now();
   }
 
-  /** Returns false, and reports the failure, if a command must be left out. */
-  admits(db: number, args: string[]): boolean {
+  /** Resolves with false, and reports the failure, if a command must be left out. Otherwise send it at once. */
+  async admits(args: string[]): Promise<boolean> {
     if (OVERWRITES_NOTHING.test(args[0]) || isRemovalOfExpired(args)) return true;
     const command = args[0].toUpperCase();
-    const keys = command.startsWith('FLUSH') ? [null] : placesOf(this.table, db, args).map(({ key }) => key);
+    const keys = command.startsWith('FLUSH') ? [null] : placesOf(this.table, 0, args).map(({ key }) => key);
     const overwrites = keys.map((key) => ({ command, key }));
-    const conflict = isDelayedSince(this.confirmedAt) && overwrites.find((x) => this.isWritten(x, this.confirmedAt));
+    const isDelayed = overwrites.length > 0 && isDelayedSince(this.confirmedAt);
+    if (isDelayed && performance.now() - this.heardAt > HEARD_MS) await this.hearAll();
+    const conflict = isDelayed && overwrites.find((x) => this.isWritten(x, this.confirmedAt));
     if (!conflict) for (const overwrite of overwrites) this.sent.push(overwrite);
     else this.targetWriter.reportFailure(`${nameOf(conflict)} is left out`, `${DELAYED}. Compare the two servers`);
     return !conflict;
@@ -117,7 +124,7 @@ export class MovedWrites {
     void targetWriter.pipeline.answered.then(() => {
       if (sent.length === 0 || !isDelayedSince(confirmedAt)) return;
       const check = sleep(REPORT_MS).then(async () => {
-        await this.hearAll(confirmedAt);
+        await this.hearAll();
         for (const overwrite of sent.filter((x) => this.isWritten(x, confirmedAt)))
           targetWriter.reportFailure(`${nameOf(overwrite)} may have overwritten a newer write`, DELAYED);
         this.checks.delete(check);

@@ -40,6 +40,8 @@ export class RedisReplica {
   private hasSnapshot = false;
   /** The replication offset up to which the stream has been consumed. */
   private offset = 0;
+  /** The number of bytes behind `offset` that `changes` has yielded, and that are still being replayed. */
+  private bytesInHand = 0;
   /** When the last bytes have arrived, as a time of `performance.now`. */
   heardAt = 0;
   private isAccepted = false;
@@ -134,6 +136,11 @@ export class RedisReplica {
     return { id: this.id, offset: this.offset };
   }
 
+  /** The offset that `position` will have when the bytes that have been read are consumed. */
+  get readOffset(): number {
+    return this.offset + this.bytesInHand;
+  }
+
   private onHeartbeat(): void {
     if (++this.silentAcks > SILENT_ACKS) this.socket.destroy(new Error('the source has been silent for a minute'));
     else if (this.isAccepted) this.acknowledge();
@@ -158,8 +165,10 @@ export class RedisReplica {
     this.hasSnapshot = true;
     this.acknowledge();
     for await (const bytes of this.input.rest()) {
+      this.bytesInHand = bytes.length;
       yield bytes;
       this.offset += bytes.length;
+      this.bytesInHand = 0;
     }
   }
 

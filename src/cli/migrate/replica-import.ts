@@ -125,7 +125,10 @@ async function follow(
           position = null;
         }
         [runId, lastId] = [newRunId, replica.position.id];
-        if (!replica.goesOn) await copyAgain(source, targetWriter, snapshotOf(source, replica, changes), ownLibraries);
+        if (!replica.goesOn) {
+          await copyAgain(source, targetWriter, snapshotOf(source, replica, changes), ownLibraries);
+          changes.ownKeys = null;
+        }
         printProgress(`${nameOf(source)} is followed again, and the changes that were missed are being copied`);
       }
       if (!replica.goesOn) await changes.begin(replica);

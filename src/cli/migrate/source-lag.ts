@@ -67,13 +67,14 @@ export function watchLag(
     if (link === 'down')
       return followers.onTrouble(source, `${nameOf(source)} is a replica that does not reach its primary`);
     if (offset === undefined) await whenQuiet(askedAt);
-    else while (isOn() && replica.position.offset < Number(offset)) await sleep(LOOK_MS);
+    const end = Number(offset ?? replica.readOffset);
+    while (isOn() && replica.position.offset < end) await sleep(LOOK_MS);
     await pipeline.answered;
     if (isOn() && !pipeline.isGone) heard(askedAt);
   }
 
   /**
-   * Waits until all that has arrived is copied, for a user who may not see the offset. Only new bytes prove that the
+   * Waits until all that has arrived is read, for a user who may not see the offset. Only new bytes prove that the
    * link still works. So after ^C this also waits for the next ping, which the source sends every ten seconds.
    */
   async function whenQuiet(askedAt: number): Promise<void> {
