@@ -1,13 +1,21 @@
-/** Implements CLIENT PAUSE, which suspends all commands, or only those that write, until the pause ends. */
+/**
+ * Implements CLIENT PAUSE, which suspends all commands, or only those that write, until the pause ends.
+ *
+ * A forwarded command is held only briefly, and then returned to the node of its client. Only that node knows whether
+ * the client still waits, and it must not take the silence for a failure. It sends the command again.
+ */
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { mayWrite } from '../../commands/scripting/transactions.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
-import { isInternal } from './internal-client.ts';
+import { type InternalClient, isForwarded, isInternal } from './internal-client.ts';
 import type { Runner, Ticket } from './runner.ts';
 
 type RunnerView = Pick<Runner, 'keys' | 'timers' | 'suspend' | 'retry'>;
+
+/** A forwarded command is held for at most this many ms, which is less than its sender waits before it suspects a node. */
+const RETURN_MS = 200;
 
 /**
  * Returns true if the command is exempt from a pause. CLIENT subcommands are exempt, so that an operator can always
@@ -36,10 +44,14 @@ export class ClientPause {
   untilMs = 0;
   readonly waiting = new Map<Client, Ticket>();
   writesOnly = false;
+  private isReturnDue = false;
   private readonly runner: RunnerView;
+  private readonly returnIfPaused: (client: InternalClient) => boolean;
 
-  constructor(runner: RunnerView) {
+  /** @param returnIfPaused sends a forwarded command back, and returns false if its sender can't be told why */
+  constructor(runner: RunnerView, returnIfPaused: (client: InternalClient) => boolean) {
     this.runner = runner;
+    this.returnIfPaused = returnIfPaused;
   }
 
   /**
@@ -64,13 +76,27 @@ export class ClientPause {
    * Suspends the current command and returns true if the pause applies to it. The command is retried after the pause.
    */
   holdsCommand(c: CommandContext, command: Command, argv: Argv): boolean {
-    if (passes(command)) return false;
+    const { client } = c;
+    if (passes(command) || (isInternal(client) && client.passesPause)) return false;
     this.endIfOver(c.now);
     if (this.untilMs === 0 || (this.writesOnly && !mayWriteAsSent(c, command, argv))) return false;
-    c.client.lastCommand = command.fullName;
-    if (isInternal(c.client)) c.client.wasPaused = true;
-    this.waiting.set(c.client, this.runner.suspend(c.client, argv, 'pause'));
+    client.lastCommand = command.fullName;
+    if (isForwarded(client) && this.returnIfPaused(client)) return true;
+    if (isForwarded(client) && !client.wasPaused) {
+      client.wasPaused = true;
+      if (!this.isReturnDue) this.runner.timers.after(RETURN_MS, () => this.returnForwarded());
+      this.isReturnDue = true;
+    }
+    this.waiting.set(client, this.runner.suspend(client, argv, 'pause'));
     return true;
+  }
+
+  /** Retries the forwarded commands, so that `holdsCommand` returns them. One that can't be returned waits again. */
+  private returnForwarded(): void {
+    this.isReturnDue = false;
+    const tickets = [...this.waiting.values()].filter(({ client }) => isForwarded(client));
+    for (const { client } of tickets) this.waiting.delete(client);
+    for (const ticket of tickets) this.runner.retry(ticket);
   }
 
   /**

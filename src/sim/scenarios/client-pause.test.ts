@@ -84,3 +84,79 @@ test('a node of the last release gets the replies of its paused commands', () =>
       assert.equal(await effectsOf(s, { tag: '{k}', paused, at }, WRITES[1], pauseMs, null), 1);
   });
 });
+
+/** Runs `play` with the coordinator of the keys that begin with `tag`, and another node. */
+function withCoordinator(tag: string, play: (s: GroupScene, coordinator: Machine, other: Machine) => Promise<void>) {
+  const s = new GroupScene(3);
+  return s.play(async () => {
+    await s.call(s.machines[0], 'GET', tag);
+    const [coordinator, other] = tag === 'lock:' ? s.roles('locks') : s.homes(tag);
+    await play(s, coordinator, other);
+  });
+}
+
+for (const tag of ['{k}', 'lock:']) {
+  for (const end of ['stop', 'kill'] as const)
+    test(`keys ${tag}: after a ${end} of the paused node, only the write of a client that still waits runs`, () =>
+      withCoordinator(tag, async (s, paused, at) => {
+        await s.call(paused, 'CLIENT', 'PAUSE', 60_000, 'WRITE');
+        const [gone, waiting] = [s.client(), s.client()];
+        void gone.call(at.address, ['INCRBY', `${tag}n`, '100'], 20_000);
+        const outcome = waiting.call(at.address, ['INCR', `${tag}n`], 20_000);
+        await s.time.sleep(500);
+        gone.drop();
+        await s.time.sleep(500);
+        await s[end](paused);
+        await outcome;
+        await s.time.sleep(1000);
+        assert.equal(await s.call(at, 'GET', `${tag}n`), '1');
+      }));
+
+  test(`keys ${tag}: a forwarded pipeline outlasts a pause that is longer than its timeouts`, () =>
+    withCoordinator(tag, async (s, paused, at) => {
+      await s.call(paused, 'RPUSH', `${tag}q`, 'job');
+      await s.call(paused, 'CLIENT', 'PAUSE', 40_000, 'WRITE');
+      const lines = [`INCR ${tag}n; GET ${tag}n; INCR ${tag}n`, `BLPOP ${tag}q 0`];
+      const commandsOf = (line: string) => line.split('; ').map((words) => words.split(' '));
+      const outcomes = await Promise.all(
+        lines.map((line) => s.client().pipeline(at.address, commandsOf(line), 45_000)),
+      );
+      const replies = outcomes.flat().map((outcome) => (outcome.kind === 'ok' ? outcome.reply : outcome));
+      assert.deepEqual(replies, [1, '1', 2, [`${tag}q`, 'job']]);
+    }));
+
+  test(`keys ${tag}: a client that is woken at a paused node stays blocked, and can time out or be unblocked`, () =>
+    withCoordinator(tag, async (s, coordinator, paused) => {
+      const key = `${tag}q`;
+      const clients = [s.client(), s.client(), s.client()];
+      const id = await clients[1].call(paused.address, ['CLIENT', 'ID'], 1000);
+      const [timed, unblocked, served] = ['2', '0', '0'].map(async (timeout, i) => {
+        const outcome = await clients[i].call(paused.address, ['BLPOP', key, timeout], 20_000);
+        return [outcome.kind === 'ok' ? outcome.reply : outcome, Math.floor((s.time.monotonic() - began) / 1000)];
+      });
+      const began = s.time.monotonic();
+      await s.time.sleep(100);
+      await s.call(paused, 'CLIENT', 'PAUSE', 7000, 'WRITE');
+      await s.call(coordinator, 'RPUSH', key, 'job', 'job', 'job');
+      assert.deepEqual(await timed, [null, 2]);
+      assert.equal(await s.call(paused, 'CLIENT', 'UNBLOCK', String(id.kind === 'ok' && id.reply)), 1);
+      assert.deepEqual(await unblocked, [null, 2]);
+      assert.deepEqual(await served, [[key, 'job'], 7]);
+      assert.equal(await s.call(coordinator, 'LLEN', key), 2);
+    }));
+
+  test(`keys ${tag}: a pause does not keep a node from putting back what it has popped for a client that has left`, () =>
+    withCoordinator(tag, async (s, coordinator, paused) => {
+      const key = `${tag}q`;
+      await s.call(coordinator, 'RPUSH', key, 'job');
+      const { server } = paused;
+      const client = s.client();
+      void client.call(paused.address, ['BLPOP', key, '0'], 1000);
+      while (server!.routing!.forwardSender.pending.count === 0) await s.time.sleep(0.01);
+      server!.clientPause.pause(server!.clock.now() + 60_000, true);
+      for (const one of server!.clients.values()) server!.closeClient(one, false);
+      await s.time.sleep(1000);
+      await s.stop(paused);
+      assert.deepEqual(await s.call(coordinator, 'LRANGE', key, 0, -1), ['job']);
+    }));
+}
