@@ -6,7 +6,7 @@ import { deadlineOf } from '../../store/write/collections.ts';
 import type { CommandContext } from './command.ts';
 
 /** A live key's packed record or its object. For a missing key the address is NOT_PACKED and the object is null. */
-type FoundKey = { address: RecordAddress; o: StoredKey | null };
+export type FoundKey = { address: RecordAddress; o: StoredKey | null };
 
 /** Finds the key in argument 1, whose deadline may change. */
 export function findForExpire(c: CommandContext): FoundKey {

@@ -10,6 +10,7 @@ import {
   conditionFlag,
   conditionsHold,
   deadlineOfKey,
+  type FoundKey,
   findForExpire,
   GT,
   LT,
@@ -32,6 +33,13 @@ function readConditions(argv: Argv): number {
   return flags;
 }
 
+/** Replies that the deadline stays as it is. As in Redis, that still counts as a use of the key. */
+function replyUnchanged({ keys, out }: CommandContext, { address, o }: FoundKey): void {
+  if (address !== NOT_PACKED) keys.countRecordUse(address);
+  else if (o !== null) keys.countObjectUse(o);
+  out.int(0);
+}
+
 /**
  * @param seconds true if the time is in seconds, false if it is in ms
  * @param relative true if the time counts from now
@@ -45,7 +53,7 @@ function expireHandler(name: string, seconds: boolean, relative: boolean): Handl
     const { address, o } = found;
     const isThere = address !== NOT_PACKED || o !== null;
     if (!isThere || (flags !== 0 && !conditionsHold(flags, deadlineOfKey(c, found), deadline))) {
-      c.out.int(0);
+      replyUnchanged(c, found);
       return;
     }
     if (deadline <= c.now) deleteKey(c, o ?? keys.peekForWrite(db, argv.str(1), c.slot(1))!);
@@ -78,7 +86,7 @@ function persist(c: CommandContext): void {
   const { keys, db } = c;
   const found = findForExpire(c);
   if (deadlineOfKey(c, found) === 0) {
-    c.out.int(0);
+    replyUnchanged(c, found);
     return;
   }
   setDeadline(c, found.address, 0);
