@@ -89,7 +89,7 @@ const REPLAY_ROUND_BYTES = tunable('replay-round-bytes', 2048 * 1024 * 1024, 256
 const UPKEEP_MS = 20;
 /** A write that waits for memory asks again after at most this many ms. */
 const ROOM_WAIT_MS = 200;
-/** The interval in ms between the steps of `EvictionLoader`. */
+/** The interval in ms between the steps of `EvictionLoader`, and between the checks for stale filters. */
 const LOAD_FOR_EVICTION_MS = 100;
 
 export class Store {
@@ -351,7 +351,12 @@ export class Store {
       }),
     );
     const evictionLoader = new EvictionLoader(this.keys, this.keyCache, this.options.log);
-    this.timers.push(timers.every(LOAD_FOR_EVICTION_MS, () => void evictionLoader.step()));
+    this.timers.push(
+      timers.every(LOAD_FOR_EVICTION_MS, () => {
+        void evictionLoader.step();
+        void this.keyCache.partitions.renewFilters();
+      }),
+    );
     this.keys.scope.seconds = Math.floor(clock.now() / 1000);
     this.expiry.start(timers);
     this.regrouper.onSwitch.push(() => {

@@ -12,6 +12,8 @@ import type { StoredKey } from '../memory/stored-key.ts';
 /** The part of `Unloader` that the packer uses. */
 interface UnloaderView {
   unloadObject(db: Database, shard: Shard, o: StoredKey, isIdle: boolean): void;
+  noteObject(o: StoredKey): void;
+  onPackRoundEnd(): void;
 }
 
 /** One step of packing normally examines this many objects, in at most this many partitions. */
@@ -91,6 +93,7 @@ export class Packer {
           const o = next.value;
           // A read may have built an index, which the account would otherwise miss until the next write.
           if (o.state !== null || o.bytes !== null) keys.accounts.updateBytes(o);
+          if (isMany) this.unloader.noteObject(o);
           const { cost } = o;
           const idle = keys.scope.seconds - o.used;
           if (idle < idleSeconds && !o.isBetterPacked) continue;
@@ -114,6 +117,8 @@ export class Packer {
   private moveHand(shard: number): void {
     const { databases, partitions, scope } = this.keys;
     this.packHand = shard % (databases.length * partitions);
-    if (this.packHand === 0) this.roundSeconds = scope.seconds;
+    if (this.packHand > 0) return;
+    this.roundSeconds = scope.seconds;
+    this.unloader.onPackRoundEnd();
   }
 }

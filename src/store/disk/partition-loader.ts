@@ -34,10 +34,15 @@ interface Cache {
 
 /** Keys that no command has requested are loaded only until memory reaches this share of the limit. */
 const WARM_SHARE = 0.7;
+/** A filter is built from pages of this many names. */
+const NAMES_PER_PAGE = 1000;
 
 export class PartitionLoader {
   /** True while `warmUp` runs. */
   warming = false;
+  private isRenewing = false;
+  /** The second in which `renewFilters` last began. It walks all shards, so it does that once a second. */
+  private renewedSeconds = 0;
   private readonly cache: Cache;
   private readonly rows: RowReads;
   private readonly engine: Engine;
@@ -152,19 +157,48 @@ export class PartitionLoader {
   private async loadKeyNames(db: Database, partition: number): Promise<void> {
     if (db.shards[partition].pendingReplay !== null) await this.keys.catchUp(db, partition);
     const shard = db.shards[partition];
-    if (shard.complete || shard.filter !== null) return;
-    const { first, span } = partitionRange(partition, this.keys.partitions);
-    const filter = new BloomFilter();
-    const { groups } = this.keys;
-    // A key that is checkpointed and unloaded during this read may be missing from the result, so it is added too.
-    await this.rows.trackRead(async (read) => {
-      const names = await this.engine.keyNames(db.index, first, first + span);
-      for (const name of names) filter.add(name);
-      for (const name of this.rows.unloadedSince(db, read)) filter.add(name);
-    });
-    if (this.keys.lock.move !== null || this.keys.groups !== groups) return;
-    if (db.shards[partition] === shard && !shard.complete && !this.damage.mayHideKeysOf(db, partition))
+    if (!shard.complete && shard.filter === null) await this.buildFilter(db, partition);
+  }
+
+  private buildFilter(db: Database, partition: number): Promise<void> {
+    const { keys, engine } = this;
+    const shard = db.shards[partition];
+    const { first, span } = partitionRange(partition, keys.partitions);
+    const [{ groups }, former, filter] = [keys, shard.filter, new BloomFilter()];
+    return this.rows.trackRead(async (read) => {
+      for (let from = first; !this.cache.isStopped; ) {
+        const page = await engine.rowNames(db.index, from, first + span, NAMES_PER_PAGE);
+        for (const { key } of page) filter.add(key);
+        if (page.length === 0) break;
+        from = page.at(-1)!.pos + 1;
+      }
+      if (this.cache.isStopped || keys.lock.move !== null || keys.groups !== groups) return;
+      if (db.shards[partition] !== shard || shard.complete || shard.filter !== former) return;
+      if (this.damage.mayHideKeysOf(db, partition)) return;
+      // A key that is checkpointed and unloaded during this read may be missing from the result, so it is added too.
+      for (const key of this.rows.unloadedSince(db, read))
+        if (keys.partitionOf(groups.slotOf(key)) === partition) filter.add(key);
       shard.filter = filter;
+    });
+  }
+
+  /** Builds the stale filters anew, so that they forget the keys whose rows have been deleted. */
+  async renewFilters(): Promise<void> {
+    const { cache, keys } = this;
+    if (this.isRenewing || this.warming || keys.lock.move !== null || keys.scope.seconds === this.renewedSeconds)
+      return;
+    this.isRenewing = true;
+    this.renewedSeconds = keys.scope.seconds;
+    try {
+      for (const db of keys.databases)
+        for (let p = 0; p < db.shards.length && !cache.isStopped; p++)
+          if (db.shards[p].filter?.isStale && !this.damage.mayHideKeysOf(db, p)) await this.buildFilter(db, p);
+    } catch (error) {
+      if (!cache.isStopped)
+        this.log.debug({ error: String(error) }, 'a filter of the keys on disk could not be renewed');
+    } finally {
+      this.isRenewing = false;
+    }
   }
 
   /** Loads partitions after a start while memory has room, and builds Bloom filters for the remaining partitions. */

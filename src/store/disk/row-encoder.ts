@@ -97,7 +97,10 @@ export class RowEncoder {
       if (!isSpread) batch.entryClears.push(rowName);
     }
     if (this.needsNoRow(object)) {
-      if (object.flags & ROW_EXISTS) batch.deletes.push(rowName);
+      if (object.flags & ROW_EXISTS) {
+        batch.deletes.push(rowName);
+        this.keys.shard(this.keys.databases[object.db], object.slot).filter?.onRowDeleted();
+      }
       return NO_ROW;
     }
     // A key that was deleted without being read does not know whether it was spread.

@@ -2,6 +2,9 @@
  * Frees memory when the keys exceed `maxmemory`. As in the CLOCK algorithm, a *hand* moves round all keys in memory. It
  * unloads cold keys, which stay on disk, and unloads large collections one leaf at a time (`leaf-cache`). Keys to which
  * `maxmemory-policy` applies are deleted instead (`eviction`).
+ *
+ * Keys that can't be packed have a limit of their own, because they stay on the JavaScript heap. A cache of such keys
+ * may never reach `maxmemory`, so the policy also deletes them when they fill the heap.
  */
 
 import { EVICT_OVERSHOOT, EVICT_STEP_OBJECTS } from '../../base/limits.ts';
@@ -10,6 +13,7 @@ import { NONE } from '../../crdt/core/kinds.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Database } from '../keyspace/database.ts';
 import { BloomFilter } from '../memory/bloom-filter.ts';
+import { canPack } from '../memory/packed-records.ts';
 import type { Shard } from '../memory/shard.ts';
 import type { RecordAddress } from '../memory/slab.ts';
 import { CHECKPOINTING, DIRTY, type StoredKey } from '../memory/stored-key.ts';
@@ -51,6 +55,12 @@ const COLD_SHARE = 1 / 4;
  * counts as this many, which shortens the step.
  */
 const IDLE_VISIT_WEIGHT = 10;
+/**
+ * The heap is full if the objects take `HEAP_FULL_SHARE` of their limit, and those that only a deletion can remove take
+ * `HEAP_BOUND_SHARE`. The first share is below 1, because at the limit the packer moves objects to the disk.
+ */
+const HEAP_FULL_SHARE = 7 / 8;
+const HEAP_BOUND_SHARE = 1 / 2;
 
 export class Unloader {
   /** The number of keys that have been unloaded from memory. */
@@ -71,6 +81,9 @@ export class Unloader {
   private hadRoom = false;
   /** The bytes that packing will free after the running checkpoint, as of the last `repack`. */
   private pendingBytes = 0;
+  /** The bytes of the heap-bound keys that the packer has met in its last round, and so far in its current one. */
+  private heapBoundBytes = 0;
+  private heapBoundInRound = 0;
   private readonly cache: Cache;
   private readonly eviction: Eviction;
   private readonly leafCache: LeafCache;
@@ -105,7 +118,8 @@ export class Unloader {
     if (eviction.isOn) keys.packed.listNewRecords();
     const takenBytes = () => keys.accounts.bytes + keys.accounts.reservedBytes;
     const isAboveLimit = () => takenBytes() > this.cache.limit;
-    if (!isAboveLimit()) {
+    const isShort = () => isAboveLimit() || this.isHeapFull;
+    if (!isShort()) {
       this.noteRoom();
       return;
     }
@@ -113,13 +127,19 @@ export class Unloader {
     const { events } = keys.stats;
     let looked = this.deleteHidden();
     hand.refresh();
-    for (let visited = 0; !EVICT_STEP_OBJECTS.isReachedBy(looked) && isAboveLimit(); visited++) {
+    for (let visited = 0; !EVICT_STEP_OBJECTS.isReachedBy(looked) && isShort(); visited++) {
       if (hand.turnsRound()) this.endRound();
       if (visited >= hand.positions) break;
       const x = hand.next();
       if (x === null) continue;
-      looked += eviction.appliesToAllKeys && !this.isFull ? IDLE_VISIT_WEIGHT : 1;
       const { db, shard } = hand;
+      if (this.isHeapFull && !isAboveLimit()) {
+        looked++;
+        if (typeof x !== 'number' && this.isHeapBound(x) && eviction.isColdest(x) && keys.mayRemove(x.slot))
+          this.deleteKey(db, x);
+        continue;
+      }
+      looked += eviction.appliesToAllKeys && !this.isFull ? IDLE_VISIT_WEIGHT : 1;
       this.sampleIdleTime(x);
       if (eviction.appliesTo(x)) this.deleteIfColdest(db, shard, x);
       else if (typeof x !== 'number' && this.leafCache.hasLeavesToShed(x)) {
@@ -129,7 +149,8 @@ export class Unloader {
     }
     if (!isAboveLimit()) this.noteRoom();
     // Clients may write faster than the timer's steps evict, so another step follows at the end of the tick.
-    if (keys.stats.events === events || !this.isFull || this.isEvictionScheduled || this.cache.isStopped) return;
+    if (keys.stats.events === events || this.isEvictionScheduled || this.cache.isStopped) return;
+    if (!this.isFull && !this.isHeapFull) return;
     this.isEvictionScheduled = true;
     this.timers.endOfTick(() => {
       this.isEvictionScheduled = false;
@@ -217,6 +238,34 @@ export class Unloader {
   /** True if memory is above the limit even without what deleted and unpacked keys take until a checkpoint ends. */
   get isFull(): boolean {
     return this.liveBytes > this.cache.limit;
+  }
+
+  /** True if keys that the policy may delete fill the heap, so that the cache is full below `maxmemory`. */
+  private get isHeapFull(): boolean {
+    const { objectLimit } = this.cache;
+    const { objectBytes, goneBytes } = this.keys.accounts;
+    return (
+      this.heapBoundBytes > objectLimit * HEAP_BOUND_SHARE && objectBytes - goneBytes > objectLimit * HEAP_FULL_SHARE
+    );
+  }
+
+  /**
+   * Returns true if a key may be deleted to make room on the heap. A key that takes a good part of the heap alone does
+   * not count, because it sheds its leaves instead.
+   */
+  private isHeapBound(o: StoredKey): boolean {
+    const { limit, objectLimit } = this.cache;
+    return objectLimit < limit && o.cost <= objectLimit * SHED_SHARE && this.eviction.appliesTo(o) && !canPack(o);
+  }
+
+  /** Counts an object that the packer has met. */
+  noteObject(o: StoredKey): void {
+    if (this.isHeapBound(o)) this.heapBoundInRound += o.cost;
+  }
+
+  onPackRoundEnd(): void {
+    this.heapBoundBytes = this.heapBoundInRound;
+    this.heapBoundInRound = 0;
   }
 
   private get liveBytes(): number {

@@ -2,7 +2,8 @@
  * A scalable Bloom filter over the keys that have a row on disk but are not in memory. It grows by adding layers.
  *
  * Without the filter, every write of a new key and every read of a missing key would need a disk lookup. The filter has
- * no false negatives. Each full layer adds about 0.25% of false positives.
+ * no false negatives. Each full layer adds about 0.25% of false positives. It can't forget a deleted key, so it is
+ * built anew from the rows when it is stale (`store/disk/partition-loader`).
  */
 import { hash52 } from '../../base/hash.ts';
 import { tunable } from '../../base/tunable.ts';
@@ -11,6 +12,8 @@ const FIRST_LAYER_KEYS = tunable('bloom-first-layer-keys', 64, 1);
 /** The minimum number of bits per key. A layer's size is rounded up to a power of two, which gives 16 bits. */
 const BITS_PER_KEY = 10;
 const PROBES = 4;
+/** A filter with at most this many keys is not worth building anew. */
+const FEW_KEYS = 128;
 
 interface Layer {
   bits: Uint32Array;
@@ -20,6 +23,18 @@ interface Layer {
 
 export class BloomFilter {
   private layers: Layer[] = [];
+  /** The number of keys that have been added. */
+  size = 0;
+  private deletedRows = 0;
+
+  onRowDeleted(): void {
+    this.deletedRows++;
+  }
+
+  /** True if half of the keys may no longer have a row. */
+  get isStale(): boolean {
+    return this.size > FEW_KEYS && this.deletedRows > this.size / 2;
+  }
 
   private grow(): Layer {
     FIRST_LAYER_KEYS.countIf(this.layers.length > 0);
@@ -36,6 +51,7 @@ export class BloomFilter {
     let layer = this.layers[this.layers.length - 1];
     if (layer === undefined || layer.room === 0) layer = this.grow();
     layer.room--;
+    this.size++;
     const h = hash52(key);
     let at = h >>> 0;
     const step = ((h / 4294967296) >>> 0) | 1;
