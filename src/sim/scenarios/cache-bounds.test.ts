@@ -2,7 +2,7 @@
 /** A cache levels off in what `maxmemory` does not bound: its keys on the heap, and its filters of the keys on disk. */
 import assert from 'node:assert/strict';
 import { SimCluster } from '../cluster.ts';
-import { cases, scaledTest, test } from '../effort.ts';
+import { cases, longTest, scaledTest, test } from '../effort.ts';
 
 const MB = 1024 * 1024;
 const TEXT = 'x'.repeat(1000);
@@ -77,16 +77,17 @@ for (const [nodes, policy, kind] of cases<[number, string, string]>(
     }),
   );
 
-test('neither one huge collection nor a burst of small ones evicts a key below maxmemory', () =>
+longTest('neither one huge collection nor a burst of small ones evicts a key below maxmemory', () =>
   onCache({ heapBytes: 2 * MB }, async ({ time }, ask) => {
     for (const key of names('large', 20)) await ask('HSET', key, ...LARGE);
     for (const key of names('small', 3000)) await ask('HSET', key, 'f', TEXT, 'g', 1);
     for (let i = 0; i < 400; i++) await ask('RPUSH', 'huge', ...LARGE).then(() => time.sleep(20));
     await time.sleep(15_000);
     assert.deepEqual([await ask('DBSIZE'), await ask('LLEN', 'huge')], [3021, 400 * LARGE.length]);
-  }));
+  }),
+);
 
-test('the filters forget deleted keys, and never a key that is on disk', () =>
+longTest('the filters forget deleted keys, and never a key that is on disk', () =>
   onCache({ policy: 'noeviction', limit: MB / 16 }, async ({ time, machines }, ask) => {
     const { keys, keyCache } = machines[0].server!.store;
     const mset = (all: string[]) => ask('MSET', ...all.flatMap((key) => [key, TEXT.slice(800)]));
@@ -104,7 +105,8 @@ test('the filters forget deleted keys, and never a key that is on disk', () =>
     const remembered = keys.databases[0].shards.reduce((sum, { filter }) => sum + (filter?.size ?? 0), 0);
     assert.ok(remembered > 1000 && remembered < 2 * (lasting.length + 1000) + 1024, `${remembered} names`);
     while (lasting.length > 0) assert.equal(await ask('EXISTS', ...lasting.splice(0, 30)), 30);
-  }));
+  }),
+);
 
 test('a command that leaves a TTL as it is counts as a use of the key', () =>
   onCache({}, async ({ time }, ask) => {

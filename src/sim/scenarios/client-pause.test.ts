@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { MIN_BUS_VERSION, PAUSED_STATUS_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Machine } from '../cluster.ts';
-import { cases, scaledTest, test } from '../effort.ts';
+import { cases, longTest, scaledTest, test } from '../effort.ts';
 import { GroupScene } from './group-scene.ts';
 
 const INCR_SCRIPT = "return\tredis.call('INCR',KEYS[1])";
@@ -112,7 +112,7 @@ for (const tag of ['{k}', 'lock:']) {
         assert.equal(await s.call(at, 'GET', `${tag}n`), '1');
       }));
 
-  test(`keys ${tag}: a forwarded pipeline outlasts a pause that is longer than its timeouts`, () =>
+  longTest(`keys ${tag}: a forwarded pipeline outlasts a pause that is longer than its timeouts`, () =>
     withCoordinator(tag, async (s, paused, at) => {
       await s.call(paused, 'RPUSH', `${tag}q`, 'job');
       await s.call(paused, 'CLIENT', 'PAUSE', 40_000, 'WRITE');
@@ -123,7 +123,8 @@ for (const tag of ['{k}', 'lock:']) {
       );
       const replies = outcomes.flat().map((outcome) => (outcome.kind === 'ok' ? outcome.reply : outcome));
       assert.deepEqual(replies, [1, '1', 2, [`${tag}q`, 'job']]);
-    }));
+    }),
+  );
 
   test(`keys ${tag}: a client that is woken at a paused node stays blocked, and can time out or be unblocked`, () =>
     withCoordinator(tag, async (s, coordinator, paused) => {
