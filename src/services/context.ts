@@ -136,7 +136,7 @@ export interface Server extends Meters, BasicPorts {
   /** Writes bytes to a client outside of a command (pushes, MONITOR lines). */
   push(client: Client, write: (out: ReplyWriter) => void): void;
   /** Runs a command wherever its keys are, and returns its reply. */
-  ask(argv: Argv, db: number, resp: 2 | 3): Promise<Buffer>;
+  ask(argv: Argv, db: number, resp: 2 | 3, askedBy?: Client): Promise<Buffer>;
   /** Unblocks a client. Returns false if the client is not blocked. */
   unblock(client: Client, withError: boolean): boolean | Promise<boolean>;
   waits(): Waits;

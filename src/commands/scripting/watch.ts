@@ -147,7 +147,7 @@ export function watch(c: CommandContext): void {
     return;
   }
   c.defer(
-    server.ask(Argv.from([MARKS, ...names]), number, 2).then((reply) => {
+    server.ask(Argv.from([MARKS, ...names]), number, 2, client).then((reply) => {
       if (reply.latin1Slice(0, 1) === '-') throw errorFromText(reply.latin1Slice(1, reply.length - 2));
       for (const [i, mark] of bulksOf(reply).entries()) server.watchedKeys.add(client, number, names[i], mark, null);
       return (out) => out.ok();

@@ -39,6 +39,11 @@ function mayWriteAsSent(c: CommandContext, command: Command, argv: Argv): boolea
   }
 }
 
+/** Returns true if the command has come from the forwarding code of another node, or of this one. */
+function hasSender(client: Client): client is InternalClient {
+  return isForwarded(client) || (isInternal(client) && client.isFromSender);
+}
+
 export class ClientPause {
   /** The time at which the pause ends, in wall-clock ms, or 0 if there is no pause. */
   untilMs = 0;
@@ -81,8 +86,8 @@ export class ClientPause {
     this.endIfOver(c.now);
     if (this.untilMs === 0 || (this.writesOnly && !mayWriteAsSent(c, command, argv))) return false;
     client.lastCommand = command.fullName;
-    if (isForwarded(client) && this.returnIfPaused(client)) return true;
-    if (isForwarded(client) && !client.wasPaused) {
+    if (hasSender(client) && this.returnIfPaused(client)) return true;
+    if (hasSender(client) && !client.wasPaused) {
       client.wasPaused = true;
       if (!this.isReturnDue) this.runner.timers.after(RETURN_MS, () => this.returnForwarded());
       this.isReturnDue = true;
@@ -94,7 +99,7 @@ export class ClientPause {
   /** Retries the forwarded commands, so that `holdsCommand` returns them. One that can't be returned waits again. */
   private returnForwarded(): void {
     this.isReturnDue = false;
-    const tickets = [...this.waiting.values()].filter(({ client }) => isForwarded(client));
+    const tickets = [...this.waiting.values()].filter(({ client }) => hasSender(client));
     for (const { client } of tickets) this.waiting.delete(client);
     for (const ticket of tickets) this.runner.retry(ticket);
   }

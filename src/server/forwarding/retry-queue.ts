@@ -6,7 +6,8 @@
  * alone, because no single receiver could order it against the others.
  *
  * Commands also stay here while their client has too many unread replies. They are then *parked*: they do not time out,
- * and do not count as work in flight, so that a slow reader holds up no other client.
+ * and do not count as work in flight, so that a slow reader holds up no other client. During a coordinator's
+ * CLIENT PAUSE they do not count either, and only the first command is sent, to find out whether the pause is over.
  */
 import { OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
 import { pushAt } from '../../base/lists.ts';
@@ -47,7 +48,8 @@ export class RetryQueue<C extends Command> {
 
   /** Returns the parked commands. */
   parked(): C[] {
-    return [...this.byConnection].flatMap(([connection, commands]) => (connection.isSlowReader ? commands : []));
+    const isParked = (connection: Client) => connection.isSlowReader || connection.underWay.pausedCount > 0;
+    return [...this.byConnection].flatMap(([connection, commands]) => (isParked(connection) ? commands : []));
   }
 
   /** Returns true if the queue holds an earlier command of the same connection. */
@@ -90,7 +92,8 @@ export class RetryQueue<C extends Command> {
       ? FEW_COMMANDS.cap(all.length)
       : all.length;
     const spread = all.slice(0, most).findIndex(this.isSpread);
-    const now = spread < 0 ? most : Math.max(1, spread);
+    const { pausedCount, isAbandoned } = connection.underWay;
+    const now = pausedCount > 0 && !isAbandoned ? 1 : spread < 0 ? most : Math.max(1, spread);
     if (now < all.length) this.byConnection.set(connection, all.slice(now));
     this.resending.add(connection);
     for (const command of all.slice(0, now)) this.release(command);

@@ -126,6 +126,96 @@ for (const tag of ['{k}', 'lock:']) {
     }),
   );
 
+  for (const [name, commands] of Object.entries({
+    'a long pipeline': Array.from({ length: 1000 }, () => ['INCR', `${tag}n`]),
+    'a large write': [['SET', `${tag}n`, 'x'.repeat(3_000_000)]],
+  }))
+    longTest(`keys ${tag}: ${name} that a coordinator's pause holds disturbs nobody, and ends with its client`, () =>
+      withCoordinator(tag, async (s, paused, at) => {
+        await s.call(paused, 'CLIENT', 'PAUSE', 4000, 'WRITE');
+        const [writer, reader] = [s.client(), s.client()];
+        void writer.pipeline(at.address, commands, 20_000);
+        await s.time.sleep(1000);
+        for (let i = 0; i < 3; i++) assert.equal((await reader.call(at.address, ['GET', `${tag}n`], 500)).kind, 'ok');
+        writer.drop();
+        await s.time.sleep(4000);
+        assert.equal(await s.call(at, 'EXISTS', `${tag}n`), 0);
+      }),
+    );
+
+  test(`keys ${tag}: a transaction does not run if its client has left while a pause held its WATCH`, () =>
+    withCoordinator(tag, async (s, paused, at) => {
+      await s.call(paused, 'CLIENT', 'PAUSE', 1000, 'ALL');
+      const client = s.client();
+      void client.pipeline(at.address, [['WATCH', `${tag}n`], ['MULTI'], ['INCR', `${tag}n`], ['EXEC']], 20_000);
+      await s.time.sleep(100);
+      client.drop();
+      await s.time.sleep(2000);
+      assert.equal(await s.call(at, 'EXISTS', `${tag}n`), 0);
+    }));
+
+  test(`keys ${tag}: a paused successor runs only the writes of clients that still wait, in order`, () =>
+    withCoordinator(tag, async (s, paused) => {
+      const others = s.machines.filter((m) => m !== paused);
+      await s.call(paused, 'CLIENT', 'PAUSE', 60_000, 'WRITE');
+      const gone = others.map(() => s.client());
+      for (const [i, at] of others.entries()) void gone[i].call(at.address, ['INCR', `${tag}n`], 60_000);
+      const pushes = (i: number) => ['a', 'b', 'c'].map((item) => ['RPUSH', `${tag}l${i}`, item]);
+      const waiting = others.map((at, i) => s.client().pipeline(at.address, pushes(i), 60_000));
+      await s.time.sleep(500);
+      for (const m of others) await s.call(m, 'CLIENT', 'PAUSE', 60_000, 'WRITE');
+      await s.stop(paused);
+      await s.time.sleep(1000);
+      for (const client of gone) client.drop();
+      await s.time.sleep(1000);
+      for (const m of others) await s.call(m, 'CLIENT', 'UNPAUSE');
+      for (const outcomes of await Promise.all(waiting))
+        assert.deepEqual(
+          outcomes.map((outcome) => outcome.kind === 'ok' && outcome.reply),
+          [1, 2, 3],
+        );
+      assert.equal(await s.call(others[0], 'EXISTS', `${tag}n`), 0);
+    }));
+
+  test(`keys ${tag}: a node that stops refuses the writes that a coordinator's pause holds, and sends later replies`, () =>
+    withCoordinator(tag, async (s, paused, at) => {
+      const free = Array.from({ length: 99 }, (_, i) => `free${i}`).find((key) => s.homes(key)[0] !== paused)!;
+      await s.call(paused, 'CLIENT', 'PAUSE', 60_000, 'WRITE');
+      const outcomes = s.client().pipeline(
+        at.address,
+        [
+          ['INCR', `${tag}n`],
+          ['INCR', free],
+        ],
+        20_000,
+      );
+      await s.time.sleep(500);
+      await s.stop(at);
+      await s.call(paused, 'CLIENT', 'UNPAUSE');
+      const [held, later] = await outcomes;
+      assert.match(held.kind === 'error' ? held.message : held.kind, /^CLUSTERDOWN /);
+      await s.time.sleep(1000);
+      assert.equal(await s.call(paused, 'EXISTS', `${tag}n`), 0);
+      assert.equal(await s.call(paused, 'EXISTS', free), later.kind === 'ok' ? 1 : 0);
+    }));
+
+  longTest(`keys ${tag}: a paused pipeline is answered if its node is then cut off`, () =>
+    withCoordinator(tag, async (s, paused, at) => {
+      await s.call(paused, 'CLIENT', 'PAUSE', 600_000, 'WRITE');
+      const outcomes = s.client().pipeline(
+        at.address,
+        Array.from({ length: 3 }, () => ['INCR', `${tag}n`]),
+        60_000,
+      );
+      await s.time.sleep(500);
+      const began = s.time.monotonic();
+      s.isolate(at);
+      await outcomes;
+      assert.ok(s.time.monotonic() - began < 40_000);
+      assert.equal(at.server!.routing!.forwardSender.pending.count, 0);
+    }),
+  );
+
   test(`keys ${tag}: a client that is woken at a paused node stays blocked, and can time out or be unblocked`, () =>
     withCoordinator(tag, async (s, coordinator, paused) => {
       const key = `${tag}q`;
