@@ -438,12 +438,13 @@ export class Store {
   setMemoryLimit(bytes: number, objects = bytes): void {
     this.keyCache.limit = bytes;
     this.keyCache.objectLimit = objects;
-    const later = Math.min(CHECKPOINT_LATEST_BYTES, bytes - CHECKPOINT_LATER_ABOVE_BYTES);
+    const room = Math.min(bytes, objects);
+    const later = Math.min(CHECKPOINT_LATEST_BYTES, room - CHECKPOINT_LATER_ABOVE_BYTES);
     this.checkpointer.startBytes = Math.max(
       later,
-      Math.min(CHECKPOINT_START_BYTES.value, Math.max(1024 * 1024, bytes / 8)),
+      Math.min(CHECKPOINT_START_BYTES.value, Math.max(1024 * 1024, room / 8)),
     );
-    this.checkpointer.politeBytes = Math.max(1.75 * later, Math.min(CHECKPOINT_POLITE_BYTES.value, bytes / 4));
+    this.checkpointer.politeBytes = Math.max(1.75 * later, Math.min(CHECKPOINT_POLITE_BYTES.value, room / 4));
   }
 
   /** Resolves when the store is not overloaded, or after `ms`. Work that adds keys in bulk waits for this. */

@@ -87,6 +87,26 @@ longTest('neither one huge collection nor a burst of small ones evicts a key bel
   }),
 );
 
+for (const [count, pushes, most] of [
+  [30, 30, 10],
+  [1, 400, 1],
+])
+  longTest(
+    `${count} of a cache's lists with ${pushes * 10} KB each come to rest, and are not read again and again`,
+    () =>
+      onCache({ heapBytes: 2 * MB }, async ({ time, machines }, ask) => {
+        const { keyCache } = machines[0].server!.store;
+        for (const key of names('list', count))
+          for (let i = 0; i < pushes; i++) await ask('RPUSH', key, ...LARGE).then(() => time.sleep(20));
+        await time.sleep(15_000);
+        const unloaded = keyCache.evictions;
+        await time.sleep(30_000);
+        assert.equal(keyCache.evictions, unloaded);
+        const kept = Number(await ask('DBSIZE'));
+        assert.ok(kept >= 1 && kept <= most, `${kept} are kept`);
+      }),
+  );
+
 longTest('the filters forget deleted keys, and never a key that is on disk', () =>
   onCache({ policy: 'noeviction', limit: MB / 16 }, async ({ time, machines }, ask) => {
     const { keys, keyCache } = machines[0].server!.store;

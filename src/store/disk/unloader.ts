@@ -230,8 +230,10 @@ export class Unloader {
     this.saveLeaves(o);
     const idle = this.keys.scope.seconds - o.used;
     const isClean = (o.flags & (DIRTY | CHECKPOINTING)) === 0;
-    const isOver = isClean && idle >= LARGE_IDLE_SECONDS;
-    if (isOver || (!this.leafCache.shed(o, bytes) && isClean && idle >= BARE_IDLE_SECONDS))
+    // `eviction-loader` would read such a key again at once, with all its leaves.
+    const mayLeave = isClean && !(this.eviction.appliesToAllKeys && this.eviction.appliesTo(o));
+    const isOver = mayLeave && idle >= LARGE_IDLE_SECONDS;
+    if (isOver || (!this.leafCache.shed(o, bytes) && mayLeave && idle >= BARE_IDLE_SECONDS))
       this.unloadKey(db, shard, o);
   }
 
@@ -250,12 +252,12 @@ export class Unloader {
   }
 
   /**
-   * Returns true if a key may be deleted to make room on the heap. A key that takes a good part of the heap alone does
+   * Returns true if a key may be deleted to make room on the heap. A key that would fill the heap alone does
    * not count, because it sheds its leaves instead.
    */
   private isHeapBound(o: StoredKey): boolean {
     const { limit, objectLimit } = this.cache;
-    return objectLimit < limit && o.cost <= objectLimit * SHED_SHARE && this.eviction.appliesTo(o) && !canPack(o);
+    return objectLimit < limit && o.cost <= objectLimit * HEAP_BOUND_SHARE && this.eviction.appliesTo(o) && !canPack(o);
   }
 
   /** Counts an object that the packer has met. */
