@@ -250,14 +250,15 @@ export class Connections {
   }
 
   /**
-   * Resumes reading from a paused client whose wait may never end by itself: the client is blocked, or has read none of
-   * its replies since the last call.
+   * Resumes reading from a paused client whose wait may never end by itself: the client is blocked, is held by CLIENT
+   * PAUSE, or has read none of its replies since the last call. Only by reading can the node see such a client close.
    */
   private readOnIfStuck(client: Client): void {
     const { input } = client;
     const unsent = client.connection.pending();
     const taken = client.netOut - unsent;
-    const isStuck = client.suspension.isBlocked || (unsent > 0 && taken === input.takenBytes);
+    const isHeldByPause = this.dispatch.clientPause.waiting.has(client) || client.underWay.pausedCount > 0;
+    const isStuck = client.suspension.isBlocked || isHeldByPause || (unsent > 0 && taken === input.takenBytes);
     input.takenBytes = taken;
     if (!isStuck) return;
     this.endPause(client);
