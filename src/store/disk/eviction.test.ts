@@ -107,6 +107,16 @@ class Cache {
 
 const names = (prefix: string, n: number) => Array.from({ length: n }, (_, i) => `${prefix}:${i}`);
 
+test('checkpoints start early enough for the limit of the heap, if that is below maxmemory', async () => {
+  const { store } = await Cache.open('noeviction');
+  const thresholdsFor = (bytes: number, objects: number) => {
+    store.setMemoryLimit(bytes, objects);
+    return [store.checkpointer.startBytes, store.checkpointer.politeBytes];
+  };
+  for (const bytes of thresholdsFor(4096 * MB, 64 * MB)) assert.ok(bytes <= 16 * MB, `${bytes} bytes`);
+  assert.deepEqual(thresholdsFor(4096 * MB, 64 * MB), thresholdsFor(64 * MB, 4096 * MB));
+});
+
 test('allkeys-lru: memory and disk are bounded, what is used stays, what went does not come back', async () => {
   const cache = await Cache.open('allkeys-lru');
   const { keys } = cache.store;

@@ -2,7 +2,8 @@
  * Loads whole partitions into memory, in the background after a start and for work that needs all keys of a partition.
  *
  * A partition whose keys are all in memory is *complete*, so that looking up a missing key needs no disk read. A
- * partition that does not fit gets a Bloom filter of its key names for the same purpose.
+ * partition that does not fit gets a Bloom filter of its key names for the same purpose. The filter is built anew when
+ * many of its keys have been deleted.
  */
 
 import { CATCHING_UP, type Task } from '../../background/task.ts';
