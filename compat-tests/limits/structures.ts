@@ -193,7 +193,7 @@ export const STRUCTURES: Structure[] = [
   inStream('idempotent producers', 25_000, (name) => words(`XADD key MAXLEN 1 IDMP ${name} message * f v`)),
   {
     name: 'TTLs of hash fields',
-    count: 40_000,
+    count: 80_000,
     measured: 5000,
     add: (name) => words(`HSETEX key EX 9999 FIELDS 1 ${name} v`),
     probes: words('HSET key f 1', 'HEXPIRE key 99 FIELDS 1 f', 'HTTL key FIELDS 1 f', 'HDEL key f', 'HLEN key'),
