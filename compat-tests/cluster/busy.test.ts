@@ -1,5 +1,5 @@
 // @isolation shared
-/** Real nodes under heavy but ordinary work. `src/sim/scenarios/busy-nodes.test.ts` has the exact timing. */
+/** Real nodes under heavy but ordinary work. `src/sim/scenarios/links/busy-nodes.test.ts` has the exact timing. */
 import assert from 'node:assert/strict';
 import { connect } from 'node:net';
 import type { Directives } from '../../src/index.ts';

@@ -21,7 +21,7 @@ const RATE_SHARE = 0.35;
 /**
  * The longest wait allowed: this many ms, plus `TURNS` times the calm one. A client that waits until a node is
  * suspected waits for several things in turn, and each takes longer on a busy machine. The simulator has stricter
- * limits (`src/sim/scenarios/unreachable-node.test.ts`).
+ * limits (`src/sim/scenarios/failover/unreachable-node.test.ts`).
  */
 const FIRST_WAIT_MS = 900;
 const P99_MS = 150;

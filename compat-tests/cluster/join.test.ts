@@ -1,7 +1,7 @@
 // @isolation exclusive
 /**
  * A process joins while clients write. Their commands may take longer, but none fails. In `npm test` the simulator
- * covers this (`src/sim/scenarios/joining.test.ts`).
+ * covers this (`src/sim/scenarios/membership/joining.test.ts`).
  */
 
 import assert from 'node:assert/strict';

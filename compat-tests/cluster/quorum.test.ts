@@ -1,7 +1,7 @@
 // @isolation shared
 /**
  * R and W of requests and of the configuration, and the errors when there are too few copies. The simulator checks how
- * soon these errors come (`src/sim/scenarios/request-timeout.test.ts`).
+ * soon these errors come (`src/sim/scenarios/replication/request-timeout.test.ts`).
  */
 import assert from 'node:assert/strict';
 import { cases, scaledTest, test } from '../../src/sim/effort.ts';

@@ -4,7 +4,7 @@
  * client keeps the old value. This also holds while two nodes have no link, and while a node is dead.
  *
  * The simulator checks how soon clients are told, also of keys that expire: see `tracking.test.ts` and
- * `tracking-delays.test.ts` in `src/sim/scenarios`.
+ * `tracking-delays.test.ts` in `src/sim/scenarios/messages`.
  */
 
 import assert from 'node:assert/strict';

@@ -175,7 +175,7 @@ longTest(
     // A write waits for two copies, and the third may come later.
     await cluster.settled();
     // A node that the machine stalls has commands sent again, so the counts depend on the machine. The page must show
-    // those of `INFO`, and `src/sim/scenarios/forwarding-counts.test.ts` asserts their exact values.
+    // those of `INFO`, and `src/sim/scenarios/forwarding/forwarding-counts.test.ts` asserts their exact values.
     for (const [i, node] of cluster.nodes.entries()) {
       const earlier = await node.info('dynamo');
       const page = await read(`${node.pages}/metrics`);

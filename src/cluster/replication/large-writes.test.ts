@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SimCluster } from '../../sim/cluster.ts';
 import { withLimits } from '../../sim/faults/limits.ts';
-import { GroupScene } from '../../sim/scenarios/group-scene.ts';
+import { GroupScene } from '../../sim/scenes/group-scene.ts';
 import { Fragmenter } from '../bus/fragments.ts';
 import { REPLICATE, REPLICATE_UNAWAITED, STATES } from '../bus/messages.ts';
 

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { formatDouble } from '../../base/double.ts';
 import { cases, SEED, scaled, scaledTest } from '../../sim/effort.ts';
-import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, SearchClient } from '../../sim/scenes/search-client.ts';
 import type { Reply } from '../../sim/world/client.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 

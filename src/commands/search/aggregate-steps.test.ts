@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { cases, effort, scaledTest } from '../../sim/effort.ts';
-import { playSearch, type SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, type SearchClient } from '../../sim/scenes/search-client.ts';
 import type { Reply } from '../../sim/world/client.ts';
 
 const DOCUMENTS = [

@@ -5,7 +5,7 @@ import { REDUCERS } from '../../search/aggregation/reducers.ts';
 import { FUNCTIONS } from '../../search/expressions/functions.ts';
 import { COMPARISONS, PRODUCTS, SUMS } from '../../search/expressions/operators.ts';
 import { cases, scaledTest, test } from '../../sim/effort.ts';
-import { playSearch, type SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, type SearchClient } from '../../sim/scenes/search-client.ts';
 import type { Reply } from '../../sim/world/client.ts';
 
 /**

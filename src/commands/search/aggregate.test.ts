@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import type { SimCluster } from '../../sim/cluster.ts';
 import { cases, longTest, SEED, scaled, scaledTest, test } from '../../sim/effort.ts';
-import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, SearchClient } from '../../sim/scenes/search-client.ts';
 import type { Reply } from '../../sim/world/client.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 

@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
-import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, SearchClient } from '../../sim/scenes/search-client.ts';
 import { SiteScene } from '../../sim/site-scene.ts';
 import type { Reply } from '../../sim/world/client.ts';
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import type { VectorLibrary } from '../../ports/vectors.ts';
 import { Doc } from '../../search/index/doc.ts';
 import { effort, longTest, test } from '../../sim/effort.ts';
-import { type Line, playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
+import { type Line, playSearch, SearchClient } from '../../sim/scenes/search-client.ts';
 
 const KB = 1024;
 const MB = 1024 * KB;

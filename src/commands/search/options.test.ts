@@ -2,7 +2,7 @@
 /** Tests the options of `FT.SEARCH` in every order, fields without an index, mistyped words, and a node's defaults. */
 import assert from 'node:assert/strict';
 import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
-import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, SearchClient } from '../../sim/scenes/search-client.ts';
 
 const VECTOR = 'VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2';
 const float = (n: number) => Buffer.from(new Float32Array([n]).buffer);

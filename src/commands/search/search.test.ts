@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
-import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, SearchClient } from '../../sim/scenes/search-client.ts';
 
 const VECTOR = 'VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC';
 const CREATE = `FT.CREATE i PREFIX 1 d SCHEMA t TAG n NUMERIC w TEXT v ${VECTOR} L2`;

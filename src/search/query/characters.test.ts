@@ -2,7 +2,7 @@
 /** What each character means in each position of a query and in a document, and what texts that people type find. */
 import assert from 'node:assert/strict';
 import { cases, scaledTest, test } from '../../sim/effort.ts';
-import { playSearch, type SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, type SearchClient } from '../../sim/scenes/search-client.ts';
 
 /** Each position gives a query with the character, and the value of its parameter. */
 const POSITIONS = {

@@ -5,7 +5,7 @@ import fc from 'fast-check';
 import { Allowance, Budget } from '../../base/budget.ts';
 import { NO_ROOM_FOR_QUERIES, ReplyError } from '../../base/errors.ts';
 import { cases, runs, scaled, scaledTest, test } from '../../sim/effort.ts';
-import { type Line, playSearch } from '../../sim/scenarios/search-client.ts';
+import { type Line, playSearch } from '../../sim/scenes/search-client.ts';
 import { Meter } from '../core/meter.ts';
 import { Doc } from '../index/doc.ts';
 import { InvertedIndex, isIn } from '../index/inverted-index.ts';

@@ -8,7 +8,7 @@ import fc from 'fast-check';
 import { vectorLibraryLoader } from '../../platform/vectors/library.ts';
 import type { ClusterOptions } from '../../sim/cluster.ts';
 import { cases, SEED, scaled, scaledTest } from '../../sim/effort.ts';
-import { type Line, playSearch } from '../../sim/scenarios/search-client.ts';
+import { type Line, playSearch } from '../../sim/scenes/search-client.ts';
 
 const STEMS: Record<string, Record<string, string>> = {
   english: { walks: 'walk', walking: 'walk', ponies: 'poni', pony: 'poni' },

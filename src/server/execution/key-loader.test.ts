@@ -6,7 +6,7 @@ import { COMMANDS } from '../../commands/index.ts';
 import { Argv } from '../../resp/argv.ts';
 import { NO_GROUPS } from '../../ring/key-groups.ts';
 import { WaitingCommand } from '../../session/waiting-command.ts';
-import { GroupScene } from '../../sim/scenarios/group-scene.ts';
+import { GroupScene } from '../../sim/scenes/group-scene.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { KeyLoader } from './key-loader.ts';
 import type { Runner } from './runner.ts';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SlicedCopy } from '../../crdt/batch/copy.ts';
-import { GroupScene } from '../../sim/scenarios/group-scene.ts';
+import { GroupScene } from '../../sim/scenes/group-scene.ts';
 
 const SOURCES = ['SET ?text v', 'SADD ?set 1', 'GEOADD ?geo 1 1 m', 'SET ?old v', 'SET ?older v'];
 /** `?` stands for the prefix of the keys, and `!` for the key that the command creates. */

@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** The limits of the order of messages; `sim/scenarios/scripts.test` has the order itself. */
+/** The limits of the order of messages; `sim/scenarios/scripts/scripts.test` has the order itself. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HOLD_MS, MAX_HELD_BYTES, MessageOrder } from './message-order.ts';

@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** The limits of stamps and floors; `sim/scenarios/script-cache.test` has the flushes themselves. */
+/** The limits of stamps and floors; `sim/scenarios/scripts/script-cache.test` has the flushes themselves. */
 import assert from 'node:assert/strict';
 import { test } from '../../sim/effort.ts';
 import { LoadHistory, MAX_FLOORS, MAX_STAMPS, type Stamps } from './load-history.ts';

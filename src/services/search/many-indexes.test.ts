@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { IndexTotals } from '../../search/index/indexer.ts';
 import { longTest, test } from '../../sim/effort.ts';
-import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, SearchClient } from '../../sim/scenes/search-client.ts';
 
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i);
 const create = (i: number) => `FT.CREATE i${i} PREFIX 1 t${i}: SCHEMA name TAG`;

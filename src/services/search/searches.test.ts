@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import type { Machine, SimCluster } from '../../sim/cluster.ts';
 import { longTest, seeds, test } from '../../sim/effort.ts';
-import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, SearchClient } from '../../sim/scenes/search-client.ts';
 import { SiteScene } from '../../sim/site-scene.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 

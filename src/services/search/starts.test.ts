@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import type { Machine, SimCluster } from '../../sim/cluster.ts';
 import { cases, longTest, scaledTest } from '../../sim/effort.ts';
-import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
+import { playSearch, SearchClient } from '../../sim/scenes/search-client.ts';
 
 const KEYS = Array.from({ length: 40 }, (_, i) => `${i % 4 === 0 ? 'g' : 'k'}:${i}`);
 const GROUP = [['linearizable-keys', 'g', 'g:']];

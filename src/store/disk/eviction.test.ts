@@ -2,7 +2,7 @@
 /**
  * A node that is a cache: with each policy it stays within its memory, and what goes is gone from the disk as well. The
  * black-box test beside a real Redis is `compat-tests/durability/cache.test.ts`, the cluster's
- * `sim/scenarios/eviction.test.ts`.
+ * `sim/scenarios/keys/eviction.test.ts`.
  */
 import assert from 'node:assert/strict';
 import { actorNumber } from '../../causality/actors.ts';

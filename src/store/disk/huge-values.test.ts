@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
 import { test } from '../../sim/effort.ts';
-import { GroupScene } from '../../sim/scenarios/group-scene.ts';
+import { GroupScene } from '../../sim/scenes/group-scene.ts';
 
 const VALUE_BYTES = 1_100_000;
 const LIMIT_BYTES = 10 * VALUE_BYTES;

@@ -1,0 +1,71 @@
+// @isolation simulated
+/** A node with an empty disk neither founds a second cluster beside its own, nor joins beside a member at its address. */
+import assert from 'node:assert/strict';
+import { longTest, test } from '../../effort.ts';
+import { type Pod, Pods } from '../../pods.ts';
+
+const LOCKS = ['linearizable-keys', 'locks', 'lock:'];
+/** Longer than any node waits before it founds a cluster, or replaces a member. */
+const LONG_MS = 15_000;
+
+async function startWhole(world: Pods, pods: readonly Pod[]): Promise<void> {
+  for (const pod of pods) await world.start(pod);
+  await world.whole(pods);
+  assert.equal(await world.ask(pods[0], 'SET', 'lock:a', 'first', 'NX'), 'OK');
+}
+
+/**
+ * The first `lost` of `size` nodes get new disks, and start while the others are down.
+ * @param added the number of further nodes that start meanwhile, and are no seeds of the others
+ */
+function loseDisks(size: number, lost: number, added: number): Promise<void> {
+  const world = new Pods(size + added);
+  const names = Array.from({ length: size }, (_, i) => `live-${i}.live`);
+  const directives = [
+    LOCKS,
+    ['cluster-seeds', ...names.map((name) => `${name}:16379`)],
+    ['cluster-founders', String(Math.floor(size / 2) + 1)],
+    ['cluster-n', String(size)],
+  ];
+  return world.play(async () => {
+    const old = names.map((_, i) => world.pod('live', i, ...directives));
+    await startWhole(world, old);
+    for (const pod of old) await world.stop(pod);
+    const empty = names.slice(0, lost).map((_, i) => world.pod('live', i, ...directives));
+    for (let i = size; i < size + added; i++)
+      empty.push(world.pod('live', i, ...directives, ['cluster-founders', String(size + added)]));
+    for (const pod of empty) await world.start(pod);
+    await world.sleep(LONG_MS);
+    for (const pod of empty) assert.match(String(await world.ask(pod, 'SET', 'lock:a', 'second', 'NX')), /^-LOADING/);
+
+    const all = [...empty, ...old.slice(lost)];
+    for (const pod of old.slice(lost)) await world.start(pod);
+    await world.whole(all);
+    for (const pod of all) assert.equal(await world.ask(pod, 'GET', 'lock:a'), 'first');
+  });
+}
+
+test('the first seed waits for its cluster after the loss of its disk', () => loseDisks(3, 1, 0));
+longTest('nodes that are being added do not found a cluster with a seed that has lost its disk', () =>
+  loseDisks(3, 1, 2),
+);
+longTest('two nodes of five wait for their cluster after the loss of their disks', () => loseDisks(5, 2, 0));
+
+for (const i of [0, 1, 2])
+  longTest(`a node with the configuration of running member ${i} stays out, also while that member restarts`, () => {
+    const world = new Pods(1);
+    return world.play(async () => {
+      const pods = [0, 1, 2].map((n) => world.pod('live', n, LOCKS));
+      await startWhole(world, pods);
+      const twin = world.pod('live', i, LOCKS, ['cluster-announce-ip', pods[i].host]);
+      await world.start(Object.assign(twin, { dnsName: 'elsewhere' }));
+      await world.sleep(LONG_MS);
+      assert.ok(
+        world.said.some((line) => line.includes('stays out of its cluster, because a running member announces')),
+      );
+      await world.stop(pods[i]);
+      await world.sleep(LONG_MS);
+      await world.start(pods[i], pods[i].host);
+      await world.whole(pods);
+    });
+  });

@@ -1,0 +1,18 @@
+// @isolation simulated
+/**
+ * Whatever operators do in whatever order (`sim/faults/operators`), no acknowledged write is lost while a copy of it
+ * exists.
+ */
+import assert from 'node:assert/strict';
+import { scaledTest, seeds } from '../../effort.ts';
+import { runOperators } from '../../faults/operators.ts';
+
+const ACTIONS = 6;
+
+for (const seed of seeds(1, 10, 100))
+  scaledTest(
+    `seed ${seed}: restarts at other addresses, empty volumes, copies and strangers lose nothing`,
+    async () => {
+      assert.ok((await runOperators(seed, ACTIONS)) > 8 * ACTIONS);
+    },
+  );
