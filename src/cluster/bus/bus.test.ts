@@ -4,7 +4,7 @@
  * and unauthenticated connections are kept out. `bus-sockets.test.ts` has the tests that need real sockets.
  */
 import assert from 'node:assert/strict';
-import { test as define } from 'node:test';
+import { test as define, mock } from 'node:test';
 import { Turns } from '../../background/turns.ts';
 import { KIND_HELLO } from '../../base/bus-hello.ts';
 import { TruncatedError } from '../../base/bytes.ts';
@@ -109,6 +109,34 @@ class Middle {
   destroy(): void {
     void this.listener!.close();
     for (const p of this.passing) for (const c of p.ends) c.destroy();
+  }
+}
+
+/** A transport that counts the buffers that its bus allocates while it accepts a connection or handles its input. */
+class MeteredTransport implements Transport {
+  /** The total size of these buffers, in bytes. */
+  bytes = 0;
+  readonly connect = transport.connect;
+
+  readonly listen: Transport['listen'] = (options, accept) =>
+    transport.listen(options, (connection) => {
+      this.meter(() => accept(connection));
+      const { handler } = connection;
+      const onData = handler.onData.bind(handler);
+      handler.onData = (buf, start, end) => this.meter(() => onData(buf, start, end));
+    });
+
+  /** Counts the allocations of `work`. It is synchronous, so nothing else in the process allocates meanwhile. */
+  private meter(work: () => void): void {
+    const spies = (['alloc', 'allocUnsafe', 'allocUnsafeSlow'] as const).map((name) => mock.method(Buffer, name).mock);
+    try {
+      work();
+    } finally {
+      for (const spy of spies) {
+        for (const call of spy.calls) this.bytes += call.arguments[0];
+        spy.restore();
+      }
+    }
   }
 }
 
@@ -619,10 +647,10 @@ test('a node that is told its own words back is not convinced', async () => {
 });
 
 test('strangers with random bytes, huge lengths and bits of handshakes get nowhere', async () => {
-  const a = await node(1);
+  const metered = new MeteredTransport();
+  const a = await node(1, { transport: metered });
   const b = await node(2);
   const hello = encodeHello([BUS_VERSION, BUS_VERSION], random.bytes(32), { ...b.hello, nodeId: idOf(5) });
-  const before = process.memoryUsage().arrayBuffers;
   const raws: Raw[] = [];
   for (let i = 0; i < 120; i++) {
     const raw = await Raw.dial(a.address);
@@ -652,7 +680,7 @@ test('strangers with random bytes, huge lengths and bits of handshakes get nowhe
   await soon('closed', () => raws.filter((r) => !r.closed).length <= 5);
   // Some random inputs announce a frame of a valid length, so the bus is still waiting for the rest.
   for (const r of raws) r.connection.destroy();
-  assert.ok(process.memoryUsage().arrayBuffers - before < 8 * 1024 * 1024);
+  assert.ok(metered.bytes > 0 && metered.bytes < 8 * 1024 * 1024, `${metered.bytes} bytes`);
   b.bus.dialer.want(a.address);
   await linked(a, b);
   assert.deepEqual(a.events, ['up 2']);
