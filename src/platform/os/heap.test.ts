@@ -2,16 +2,16 @@
 /** Tests that V8 still reacts to `startShrinking`, and that every way to start a server tunes `malloc` alike. */
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
-import { test } from 'node:test';
 import * as v8 from 'node:v8';
 import { ROOT } from '../../../compat-tests/harness/project.ts';
 import { eventually } from '../../../compat-tests/harness/waiting.ts';
+import { longTest, test } from '../../sim/effort.ts';
 import { ALLOCATOR_SETTINGS } from './allocator.ts';
 import { systemHeap } from './heap.ts';
 
 const MB = 1024 * 1024;
 
-test('a collection frees old buffers and shrinks the young generation', async () => {
+longTest('a collection frees old buffers and shrinks the young generation', async () => {
   const youngBytes = () => v8.getHeapSpaceStatistics().find((x) => x.space_name === 'new_space')!.space_size;
   const kept: unknown[] = Array.from({ length: 40 }, () => Buffer.allocUnsafeSlow(MB));
   // Objects that survive make the young generation grow, and its collections move the buffers to the old one.
