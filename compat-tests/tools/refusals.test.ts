@@ -39,9 +39,8 @@ test('explain reads the database of its URL, and bench fails if every command do
   await redis.set('k', 'v');
   assert.match((await runHere('explain', 'k', '-u', `${node.url}/3`, ...node.at)).out, /^type +string$/m);
   await redis.call('ACL', 'SETUSER', 'app', 'on', '>x', '~app:*', '+@all');
-  // The first command is sent unless the process stalls for the whole time.
   const bench = ['bench', '--seconds', '0.02', '--clients', '1', '--user', 'app', '-a', 'x', ...node.at];
-  await eventually(() => fails(/per second +0\n.*every command has failed: NOPERM/s, ...bench));
+  await fails(/per second +0\n.*every command has failed: NOPERM/s, ...bench);
 });
 
 longTest('a closed pipe does not turn a difference into a success', async (t) => {

@@ -55,7 +55,8 @@ export async function bench(options: BenchOptions): Promise<void> {
   const started = performance.now();
   const end = started + seconds * 1000;
   const one = async (): Promise<void> => {
-    while (performance.now() < end) {
+    // Each client sends at least one command, so that even a very short run has a result.
+    do {
       const key = `bench:${Math.floor(Math.random() * keys)}`;
       const at = performance.now();
       try {
@@ -66,7 +67,7 @@ export async function bench(options: BenchOptions): Promise<void> {
         errors++;
         firstError ??= (error as Error).message;
       }
-    }
+    } while (performance.now() < end);
   };
   // Disconnecting fails the commands that still wait for a frozen node.
   const overdue = setInterval(() => performance.now() > end + CONNECT_MS && redis.disconnect(), FROZEN_MS);
