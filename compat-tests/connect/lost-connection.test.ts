@@ -214,8 +214,11 @@ test('update merges siblings with their context, honours keyPrefix, and repeats 
   const { node, redis, loseReplies } = await setUp(t, { keyPrefix: 'shop:' });
   await redis.dset('cart', 'cup');
   await redis.dset('cart', 'pen');
+  const began = Date.now();
   assert.equal(await redis.update('cart', (siblings) => siblings.sort().join(), 'EX', 100), 'cup,pen');
-  assert.deepEqual([await node.call('GET', 'shop:cart'), await redis.ttl('cart')], ['cup,pen', 100]);
+  assert.equal(await node.call('GET', 'shop:cart'), 'cup,pen');
+  const leftMs = await redis.pttl('cart');
+  assert.ok(leftMs <= 100_000 && leftMs >= 100_000 - (Date.now() - began), `the TTL is ${leftMs} ms`);
   await assert.rejects(
     redis.update('cart', () => undefined as never),
     /merge must return/,

@@ -37,6 +37,7 @@ export class RawConnection {
   private stuck = false;
   private subscribed = false;
   private wake: (() => void) | undefined;
+  private readonly openedAt = Date.now();
 
   private constructor(
     private readonly socket: Socket,
@@ -46,6 +47,11 @@ export class RawConnection {
     socket.on('data', (chunk: Buffer) => this.receive(chunk));
     socket.on('error', () => this.finish());
     socket.on('close', () => this.finish());
+  }
+
+  /** The time since the connection was opened, in ms. */
+  get ageMs(): number {
+    return Date.now() - this.openedAt;
   }
 
   /** @param timeoutMs how long to wait for a reply */

@@ -11,7 +11,9 @@ import { startNode } from '../harness/start.ts';
 const WRONG_TYPE = '-WRONGTYPE Operation against a key holding the wrong kind of value';
 const SYNTAX = '-ERR syntax error';
 const HELLO = '9555e8555c62dcfd';
-const between = (low: number, high: number) => (n: unknown) => typeof n === 'number' && n >= low && n <= high;
+/** Checks a TTL in seconds, which may have lost the time that the sequence has taken. */
+const ttl = (seconds: number) => (n: unknown, elapsedMs: number) =>
+  typeof n === 'number' && n >= seconds - Math.ceil(elapsedMs / 1000) && n <= seconds;
 const has = (text: string) => (reply: unknown) => String(reply).includes(text);
 const matches = (pattern: RegExp) => (reply: unknown) => pattern.test(String(reply));
 const script = (args: string) => `EVAL "return redis.call(${args})" 0`;
@@ -64,7 +66,7 @@ const SEQUENCES: ExpectedSequences = {
     ['SET k world IFEQ hello', 'OK'],
     ['SET k again IFNE world', null],
     ['SET k again IFNE other EX 100', 'OK'],
-    ['TTL k', between(90, 100)],
+    ['TTL k', ttl(100)],
     ['SET k x IFEQ again GET', 'again'],
     ['SET k y IFEQ again GET', 'x'],
     ['GET k', 'x'],
@@ -115,23 +117,23 @@ const SEQUENCES: ExpectedSequences = {
     ['INCREX k BYINT 3 UBOUND 5 EX 100 ENX', [3, 3]],
     ['INCREX k BYINT 3 UBOUND 5 PERSIST', [3, 0]],
     ['INCREX k BYINT 3 UBOUND 5 SATURATE EX 500 ENX', [5, 2]],
-    ['TTL k', between(90, 100)],
+    ['TTL k', ttl(100)],
     ['INCREX k BYFLOAT 0.5 PERSIST', ['5.5', '0.5']],
     ['TTL k', -1],
     ['INCREX k BYFLOAT 0.5 PX 1', ['6', '0.5']],
     ['PAUSE 30', null],
     ['INCREX k EX 100 ENX', [1, 1]],
-    ['TTL k', between(90, 100)],
+    ['TTL k', ttl(100)],
     ['INCREX k EXAT 1', [2, 1]],
     ['EXISTS k', 0],
   ],
   MSETEX: [
     ['MSETEX 2 a 1 b 2 NX EX 100', 1],
-    ['TTL b', between(90, 100)],
+    ['TTL b', ttl(100)],
     ['MSETEX 2 b 3 c 3 NX', 0],
     ['MSETEX 2 b 3 c 3 XX', 0],
     ['MSETEX 2 a 3 b 4 XX KEEPTTL', 1],
-    ['TTL a', between(90, 100)],
+    ['TTL a', ttl(100)],
     ['MGET a b c', ['3', '4', null]],
     ['MSETEX 1 a 5', 1],
     ['TTL a', -1],

@@ -14,9 +14,9 @@ import { words } from '../words.ts';
 
 /**
  * A number for an integer, a string for other replies, with `-` before an error; null for nil; or a function that
- * checks it.
+ * checks it, given the time that the sequence has taken.
  */
-export type Expected = number | string | null | readonly Expected[] | ((reply: unknown) => boolean);
+export type Expected = number | string | null | readonly Expected[] | ((reply: unknown, elapsedMs: number) => boolean);
 
 export type ExpectedSequences = Readonly<Record<string, readonly (readonly [command: string, reply: Expected])[]>>;
 
@@ -58,6 +58,7 @@ const PAUSE = /^PAUSE (\d+)$/;
 
 async function play(sequence: ExpectedSequences[string], send: Send, way: Send): Promise<void> {
   await send(['FLUSHALL']);
+  const began = Date.now();
   for (const [line, expected] of sequence) {
     const ms = PAUSE.exec(line)?.[1];
     if (ms !== undefined) {
@@ -65,7 +66,8 @@ async function play(sequence: ExpectedSequences[string], send: Send, way: Send):
       continue;
     }
     const reply = await (ALONE.test(line) ? send : way)(words(line));
-    if (typeof expected === 'function') assert.ok(expected(reply), `${line}: ${JSON.stringify(reply)}`);
+    if (typeof expected === 'function')
+      assert.ok(expected(reply, Date.now() - began), `${line}: ${JSON.stringify(reply)}`);
     else assert.deepEqual(reply, expected, line);
   }
 }

@@ -3,16 +3,17 @@
 
 import { array, blob, isAggregate, parseReply, type Reply, textOf, writeReply } from '../reply.ts';
 
-export type Normaliser = (reply: Reply) => Reply;
+/** `elapsedMs` is the age of the step's connection. Only the outermost normaliser of a `step` gets it. */
+export type Normaliser = (reply: Reply, elapsedMs?: number) => Reply;
 
-export function normalised(bytes: string, normalise: Normaliser | undefined): string {
+export function normalised(bytes: string, normalise: Normaliser | undefined, elapsedMs = 0): string {
   if (normalise === undefined || bytes.startsWith('<') || bytes === '') return bytes;
-  return writeReply(normalise(parseReply(bytes)));
+  return writeReply(normalise(parseReply(bytes), elapsedMs));
 }
 
 /** Errors are never rewritten: they are the same on all servers even when the value would not be. */
-function unlessError(change: (reply: Reply) => Reply): Normaliser {
-  return (reply) => (reply.type === '-' || reply.type === '!' ? reply : change(reply));
+function unlessError(change: Normaliser): Normaliser {
+  return (reply, elapsedMs) => (reply.type === '-' || reply.type === '!' ? reply : change(reply, elapsedMs));
 }
 
 function constant(reply: Reply, text: string): Reply {
@@ -22,19 +23,27 @@ function constant(reply: Reply, text: string): Reply {
   return { ...reply, text: kind + text } as Reply;
 }
 
-/** An integer that must lie within `tolerance` of `expected`. */
-export function about(expected: number, tolerance: number): Normaliser {
-  return unlessError((reply) => {
+/**
+ * A TTL or an idle time that must lie within `tolerance` of `expected`, both in units of `unitMs`. The tolerance grows
+ * by the time that the sequence has taken.
+ */
+export function about(expected: number, tolerance: number, unitMs: 1 | 1000 = 1000): Normaliser {
+  return unlessError((reply, elapsedMs = 0) => {
     const value = Number(textOf(reply));
-    return Math.abs(value - expected) <= tolerance ? constant(reply, `about ${expected}`) : reply;
+    const isNear = value >= 0 && Math.abs(value - expected) <= tolerance + Math.floor(elapsedMs / unitMs);
+    return isNear ? constant(reply, `about ${expected}`) : reply;
   });
 }
 
-/** A moment in time that must lie within `tolerance` of now + `offset`, both in units of `unitMs`. */
+/**
+ * A moment in time that must lie within `tolerance` of now + `offset`, both in units of `unitMs`. The tolerance grows
+ * by the time that the sequence has taken.
+ */
 export function aboutNow(offset: number, tolerance: number, unitMs: 1 | 1000): Normaliser {
-  return unlessError((reply) => {
+  return unlessError((reply, elapsedMs = 0) => {
     const value = Number(textOf(reply)) - Date.now() / unitMs;
-    return Math.abs(value - offset) <= tolerance ? constant(reply, `about now + ${offset}`) : reply;
+    const isNear = Math.abs(value - offset) <= tolerance + elapsedMs / unitMs;
+    return isNear ? constant(reply, `about now + ${offset}`) : reply;
   });
 }
 

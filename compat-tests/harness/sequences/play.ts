@@ -59,7 +59,8 @@ export async function play(server: Target, sequence: Sequence, protocol: Protoco
       if (server.isPipelined && step.plain !== undefined) {
         const run = plainRun(sequence.steps, transcript.length);
         connection.write(Buffer.concat(run.map(({ args }) => encodeCommand(args))));
-        for (const { normalise } of run) transcript.push(normalised(await connection.next(), normalise));
+        for (const { normalise } of run)
+          transcript.push(normalised(await connection.next(), normalise, connection.ageMs));
       } else transcript.push(await step.run(connection, saved, connectionOf));
     }
   } catch (error) {

@@ -49,7 +49,7 @@ export function step(command: string | readonly Argument[], normalise?: Normalis
   return {
     label: printable(args),
     connection: MAIN,
-    run: async (connection) => normalised(await connection.send(args), normalise),
+    run: async (connection) => normalised(await connection.send(args), normalise, connection.ageMs),
     plain: { args, normalise },
   };
 }

@@ -59,6 +59,8 @@ test('a reply that is parsed and written again has the same bytes', () => {
 test('normalisers rewrite what may differ', () => {
   assert.equal(normalised(':99\r\n', about(100, 2)), ':about 100\r\n');
   assert.equal(normalised(':90\r\n', about(100, 2)), ':90\r\n');
+  assert.equal(normalised(':90\r\n', about(100, 2), 8000), ':about 100\r\n');
+  assert.equal(normalised(':90\r\n', about(100, 2), 7999), ':90\r\n');
   assert.equal(normalised('-ERR x\r\n', about(100, 2)), '-ERR x\r\n');
   assert.equal(normalised(':-1\r\n', roundedTo(1000)), ':-1\r\n');
   assert.equal(normalised(':4999\r\n', roundedTo(1000)), ':about 5000\r\n');

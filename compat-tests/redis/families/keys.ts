@@ -30,7 +30,7 @@ import {
 
 const FAR = 33177117420;
 const seconds = (expected: number) => about(expected, 2);
-const millis = (expected: number) => about(expected, 2000);
+const millis = (expected: number) => about(expected, 2000, 1);
 
 const PATTERN_KEYS = [
   'hello',

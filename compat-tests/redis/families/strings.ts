@@ -8,7 +8,7 @@ const FAR = '33177117420';
 const FAR_MS = '33177117420000';
 
 const seconds = (expected: number) => about(expected, 2);
-const millis = (expected: number) => about(expected, 2000);
+const millis = (expected: number) => about(expected, 2000, 1);
 
 export const strings: Family = {
   name: 'strings',
