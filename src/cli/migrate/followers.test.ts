@@ -12,6 +12,8 @@ test('all sources must have been heard since the last one caught up', (t) => {
   const [a, b] = ['a', 'b'].map((host) => ({ address: { host, port: 1 }, slots: null }) as Source);
   const followers = new Followers([a, b]);
   const now = performance.now();
+  // A confirmation counts only while it is fresh, so the clock is stopped.
+  const clock = t.mock.method(performance, 'now', () => now);
   followers.onCaughtUp(a, now - 2);
   followers.onCaughtUp(b, now - 1);
   assert.equal(said(), '');
@@ -21,6 +23,7 @@ test('all sources must have been heard since the last one caught up', (t) => {
   followers.onCaughtUp(b, now);
   // This confirmation is old, because the changes before it have only now been copied.
   followers.onCaughtUp(a, now - 60_000);
+  clock.mock.restore();
   assert.equal(said(), 'up to date,behind a');
 });
 

@@ -162,9 +162,8 @@ test('an address where nobody is yet is dialled until somebody is', async () => 
   a.bus.dialer.want(address);
   a.bus.dialer.want('nonsense');
   a.bus.dialer.want('host:99999');
-  await soon('refusals', () => a.refusals.length >= 4);
+  await soon('refusals', () => a.refusals.length >= 4 && a.refusals.some((r) => /ECONNREFUSED/.test(r)));
   assert.equal(a.refusals.filter((r) => /not an address/.test(r)).length, 2);
-  assert.ok(a.refusals.some((r) => /ECONNREFUSED/.test(r)));
   const c = await node(3);
   await c.bus.listen('127.0.0.1', Number(address.split(':')[1]));
   await linked(a, c);
