@@ -225,6 +225,22 @@ export function inTime(...lines: string[]): Step {
   return pipelined(lines.join('; '), lines);
 }
 
+/** Sends commands at once, and reads up to the first `OK`. It suits commands whose replies are pushes in RESP3. */
+export function untilOk(...lines: string[]): Step {
+  return {
+    label: lines.join('; '),
+    connection: MAIN,
+    run: async (connection) => {
+      connection.write(Buffer.concat(lines.map((line) => encodeCommand(words(line)))));
+      for (let all = ''; ; ) {
+        const reply = await connection.next();
+        all += reply;
+        if (reply === '+OK\r\n' || /^[-<]/.test(reply)) return all;
+      }
+    },
+  };
+}
+
 /** Follows the cursor of a SCAN to its end. Gives the elements sorted, each once. `{cursor}` stands for the cursor. */
 export function scanned(command: string | readonly Argument[], normalise?: Normaliser): Step {
   const template = argumentsOf(command);

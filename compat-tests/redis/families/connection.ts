@@ -17,7 +17,6 @@ import {
   hungUp,
   keep,
   on,
-  polled,
   pushed,
   quiet,
   rawUntilClosed,
@@ -25,6 +24,7 @@ import {
   sequence,
   silent,
   step,
+  untilOk,
   using,
 } from '../../harness/sequences/sequence.ts';
 
@@ -230,12 +230,13 @@ export const connection: Family = {
       on('listener', 'SUBSCRIBE x'),
       on('sharded', 'SSUBSCRIBE x'),
       on('waiting', silent('BLPOP list 0')),
-      blocked(1),
+      on('idle', blocked(1)),
       // The others have been silent for longer, so the timeout would end them first.
       on('idle', 'CLIENT SETNAME compat-idle'),
-      'CONFIG SET timeout 1',
-      polled('CLIENT LIST', 'the idle client is gone', (list) => !list.includes('name=compat-idle')),
-      'CONFIG SET timeout 0',
+      // This connection is subscribed for as long as the timeout is set, so that no delay can end it too.
+      untilOk('CONFIG SET timeout 1', 'SUBSCRIBE own'),
+      on('idle', hungUp()),
+      untilOk('UNSUBSCRIBE own', 'CONFIG SET timeout 0'),
       on('idle', 'PING'),
       'PUBLISH x m',
       'SPUBLISH x m',
