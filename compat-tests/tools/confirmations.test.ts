@@ -11,10 +11,15 @@ import { noRedis, noReference, startReference } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { launchTool } from '../harness/tool.ts';
-import { eventually } from '../harness/waiting.ts';
-import { follow, interrupt, PROMPT, passChecks, say } from './support.ts';
+import { arrival, eventually } from '../harness/waiting.ts';
+import { follow, hide, interrupt, PROMPT, passChecks, passMarks, say, sayAndHide } from './support.ts';
 
 const WAYS = [[], ['--scan']];
+/** A `timeout` of the target, in seconds, that a tool on a busy machine does not miss. */
+const TIMEOUT_S = 8;
+
+/** Returns the ms for which the tool must not copy a large key again, after it has copied this many bytes of it. */
+const restMsOf = (bytes: number) => Math.min(10_000, bytes / 256);
 
 const arrives = (node: TestNode, key: string, value: string | null) =>
   eventually(async () => assert.equal(await node.call('GET', key), value));
@@ -44,6 +49,20 @@ async function loseTrack(source: TestNode, tool: Child, meanwhile?: () => Promis
   await say(source, `SET large ${'x'.repeat(1_000_000)}; DEL large; SET k 2`);
   await meanwhile?.();
   tool.signal('SIGCONT');
+}
+
+/** Waits until a connection has sent two pings within the shortest `timeout` that a server can have. */
+async function pingsWithinASecond(target: TestNode): Promise<void> {
+  const monitor = await (await target.connect()).monitor();
+  const pingedAt = new Map<string, number>();
+  const seen = new Promise<void>((resolve) =>
+    monitor.on('monitor', (seconds: string, [command]: string[], client: string) => {
+      if (command.toUpperCase() !== 'PING') return;
+      if (Number(seconds) - (pingedAt.get(client) ?? 0) < 1) resolve();
+      pingedAt.set(client, Number(seconds));
+    }),
+  );
+  await arrival('two pings within a second', seen).finally(() => monitor.disconnect());
 }
 
 // Most of these tests only wait.
@@ -93,6 +112,8 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
 
     longTest(`${name}: an expiry at the source spares what moved programs have renewed`, async (t) => {
       const { redis, gramme, tool } = await startFollowing(t, way);
+      // The source reports an expiry only when the key is read, and therefore after the renewal.
+      await say(redis, 'DEBUG SET-ACTIVE-EXPIRE 0');
       await say(
         redis,
         'SET renewed 1 PX 4000; SET written 1 PX 4000; SET goes 1 PX 4000; RPUSH list a; PEXPIRE list 4000',
@@ -145,7 +166,9 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
 
   longTest('a key whose TTL is extended does not expire at a target that lags', async (t) => {
     const { redis, gramme, tool } = await startFollowing(t, []);
-    await say(redis, 'RPUSH list a b; PEXPIRE list 3000; SET mark 1');
+    await say(redis, 'RPUSH list a b');
+    await sayAndHide(redis, 'PEXPIRE list 1000', 'PEXPIRE list 900000');
+    await say(redis, 'SET mark 1');
     await arrives(gramme, 'mark', '1');
     tool.signal('SIGSTOP');
     await say(redis, 'PERSIST list; LSET list 0 a; RPUSH list c; COPY list copy');
@@ -161,8 +184,8 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
     "far TTLs and the pending entries of trimmed messages arrive, in spite of the target's timeout",
     async (t) => {
       const lines = `SET far 1 PXAT ${Date.UTC(3000)}; SET near 1 EX 600; XADD s 1-1 f v; XADD s 2-1 f v; XGROUP CREATE s g 0`;
-      const { redis, gramme, tool } = await startFollowing(t, [], lines, { timeout: 1 });
-      await sleep(2500);
+      const { redis, gramme, tool } = await startFollowing(t, [], lines, { timeout: TIMEOUT_S });
+      await Promise.all([pingsWithinASecond(gramme), sleep(1000 * TIMEOUT_S + 1500)]);
       await say(redis, 'XREADGROUP GROUP g a STREAMS s >; XREADGROUP GROUP g a STREAMS s 0; XTRIM s MAXLEN 1');
       await interrupt(tool);
       const { code, output } = await launchTool(t, ['compare', redis.url, gramme.url]).exited();
@@ -183,15 +206,19 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
     'fields of renamed hashes, and sorts with patterns, are right after a lag',
     { skip: noReference },
     async (t) => {
-      const [redis, gramme] = await Promise.all([startReference(t, { directives: PROMPT }), startNode(t)]);
+      const directives = { ...PROMPT, 'enable-debug-command': true };
+      const [redis, gramme] = await Promise.all([startReference(t, { directives }), startNode(t)]);
       const tool = follow(t, redis, gramme);
       await tool.printed('up to date');
-      await say(
-        redis,
-        'HSET h a 1 b 2; HPEXPIRE h 4000 FIELDS 1 a; COPY h copy; RENAME h new; RPUSH l 1; SET w1 x PX 4000',
-      );
+      await say(redis, 'DEBUG SET-ACTIVE-EXPIRE 0');
+      await say(redis, 'HSET h a 1 b 2; HPEXPIRE h 2000 FIELDS 1 a; COPY h copy; RENAME h new; RPUSH l 1; SET w1 x');
       await arrives(gramme, 'w1', 'x');
+      await sayAndHide(redis, 'PEXPIRE w1 2000', 'PERSIST w1');
+      await passMarks(redis, gramme, 'mark');
       tool.signal('SIGSTOP');
+      // The source must still have the fields when they are persisted, even if their deadline has passed by now.
+      for (const key of ['copy', 'new'])
+        await hide(redis, `DEL ${key}; HSET ${key} a 1 b 2; HEXPIRE ${key} 900 FIELDS 1 a`);
       await say(redis, 'HPERSIST copy FIELDS 1 a; HPERSIST new FIELDS 1 a; SORT l GET w* STORE sorted');
       await arrives(gramme, 'w1', null);
       tool.signal('SIGCONT');
@@ -235,15 +262,21 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
   longTest('the way back causes no errors, and copies a large key only now and then', async (t) => {
     const [gramme, redis] = await Promise.all([startNode(t, { mode: 'process' }), startRedis(t)]);
     const members = Array.from({ length: 100_000 }, (_, i) => [i, `member:${i}`]).flat();
-    await (await gramme.connect()).call('ZADD', ['z', ...members]);
+    const client = await gramme.connect();
+    await client.call('ZADD', ['z', ...members]);
+    const restMs = restMsOf((await client.dumpBuffer('z')).length);
     const tool = follow(t, gramme, redis);
     await tool.printed('up to date');
     const received = async () => Number((await redis.info('stats')).get('total_net_input_bytes'));
     const oneCopy = await received();
+    const began = performance.now();
     for (let i = 0; i < 10; i++) await Promise.all([gramme.call('ZINCRBY', 'z', 1, 'top'), sleep(200)]);
     await interrupt(tool);
+    // The key is copied at the start, after its first change, after each rest, and after ^C.
+    const copies = 3 + Math.floor((performance.now() - began) / restMs);
     assert.equal(await redis.call('ZSCORE', 'z', 'top'), '10');
-    assert.ok((await received()) < 4.5 * oneCopy, `${await received()} bytes, and ${oneCopy} for one copy`);
+    const bytes = await received();
+    assert.ok(bytes < (copies + 0.5) * oneCopy, `${bytes} bytes for at most ${copies} copies of ${oneCopy} bytes`);
     assert.deepEqual([...(await gramme.info('errorstats'))], []);
   });
 

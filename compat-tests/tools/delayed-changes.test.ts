@@ -3,6 +3,8 @@
 import assert from 'node:assert/strict';
 import { describe } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { hash52 } from '../../src/base/hash.ts';
+import { PROGRAM_WRITES } from '../../src/session/subscriptions.ts';
 import { longTest } from '../../src/sim/effort.ts';
 import type { Child } from '../harness/child.ts';
 import type { TestNode } from '../harness/node.ts';
@@ -12,7 +14,7 @@ import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
 import { eventually } from '../harness/waiting.ts';
 import { linesOf } from './random-writes.ts';
-import { follow, interrupt, PROMPT, say } from './support.ts';
+import { follow, hide, interrupt, PROMPT, say, sayAndHide } from './support.ts';
 
 /** This is longer than the delay from which the tool checks changes. */
 const DELAY_MS = 1500;
@@ -59,6 +61,26 @@ async function whileSuspended(tool: Child, writes: () => Promise<void>): Promise
   tool.signal('SIGCONT');
 }
 
+/**
+ * Listens at `target`, as the tool does, and resolves when the writes at `other` are reported there. Returns a function
+ * that waits for the reports of some keys, because a report from another node or site may take any time.
+ */
+async function watchReports(target: TestNode, other: TestNode): Promise<(keys: string[]) => Promise<void>> {
+  const listener = await target.connect();
+  const hashes = new Set<string>();
+  listener.on('smessage', (_channel: string, message: string) => {
+    for (const hash of message.split(' ')) hashes.add(hash);
+  });
+  await listener.call('DYNAMO', 'ALLKEYS');
+  await listener.ssubscribe(PROGRAM_WRITES);
+  const unreported = (keys: string[]) => keys.filter((key) => !hashes.has(String(hash52(key))));
+  await eventually(async () => {
+    await other.call('INCR', 'probe');
+    assert.deepEqual(unreported(['probe']), []);
+  });
+  return (keys) => eventually(() => assert.deepEqual(unreported(keys), []));
+}
+
 describe('delayed changes of an import as a replica', { concurrency: 3, skip: noRedis }, () => {
   for (const [name, startTarget] of Object.entries(TARGETS)) {
     longTest(`${name}: a delayed change that could overwrite a newer write is left out`, async (t) => {
@@ -66,25 +88,30 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
       const [target, other] = [nodes[0], nodes.at(-1)!];
       const keys = Object.keys(OVERWRITES);
       const step = (node: TestNode, i: number) => say(node, keys.map((key) => OVERWRITES[key][i]).join(';'));
-      const redis = await other.connect();
-      const states = () => Promise.all(keys.flatMap((key) => [redis.dumpBuffer(key), redis.pexpiretime(key)]));
+      const [redis, atTarget] = await Promise.all([other.connect(), target.connect()]);
+      const states = (at = redis) => Promise.all(keys.flatMap((key) => [at.dumpBuffer(key), at.pexpiretime(key)]));
       await step(source, 0);
       const tool = follow(t, source, target);
       await tool.printed('up to date');
+      // Another site receives the tool's writes only after the target has acknowledged them.
+      await eventually(async () => assert.deepEqual(await states(), await states(atTarget)));
+      const reported = await watchReports(target, other);
       let moved: unknown[] = [];
       await whileSuspended(tool, async () => {
         await step(source, 1);
         await step(other, 2);
         for (const node of [source, other]) await say(node, 'INCR count; RPUSH jobs a');
+        await reported(keys);
         moved = await states();
       });
       tool.signal('SIGINT');
       const { code, output } = await tool.exited();
+      const others = () => Promise.all([redis.get('beside'), redis.get('count'), redis.llen('jobs')]);
+      await eventually(async () => assert.deepEqual(await others(), ['1', '2', 2]));
       assert.deepEqual(await states(), moved);
       assert.deepEqual(output.match(/\w+(?=": a \w+ is left out)/g)?.sort(), keys.toSorted());
       assert.match(output, /\nincomplete: .*\n$/);
-      const others = await Promise.all([redis.get('beside'), redis.get('count'), redis.llen('jobs')]);
-      assert.deepEqual([code, others], [1, ['1', '2', 2]]);
+      assert.equal(code, 1);
     });
 
     longTest(`${name}: a busy key, an expired key and a flush are checked too`, { skip: noReference }, async (t) => {
@@ -92,27 +119,31 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
       const [target, other] = [nodes[0], nodes.at(-1)!];
       const tool = follow(t, source, target);
       await tool.printed('up to date');
-      const deadline = Date.now() + 2 * DELAY_MS;
-      await say(
-        source,
-        `SET lapsed 0 PXAT ${deadline}; RPUSH list a; PEXPIREAT list ${deadline}
-        HSET fields a 0 b 0; HPEXPIREAT fields ${deadline} FIELDS 1 a; SET busy 0`,
-      );
-      // Writes to a group may arrive after later writes to other keys, so each kind needs its own proof.
-      await eventually(async () => {
-        assert.equal(await other.call('GET', 'busy'), '0');
-        assert.equal(await other.call('PEXPIRETIME', 'list'), deadline);
-      });
+      const redis = await other.connect();
+      const reported = await watchReports(target, other);
+      const present = () => Promise.all([redis.exists('lapsed'), redis.exists('list'), redis.hexists('fields', 'a')]);
+      await say(source, 'SET lapsed 0; RPUSH list a; HSET fields a 0 b 0');
+      await eventually(async () => assert.deepEqual(await present(), [1, 1, 1]));
+      // These expire at the target now, and at the source only after the delayed push.
+      for (const key of ['lapsed', 'list']) await sayAndHide(source, `PEXPIRE ${key} 500`, `PERSIST ${key}`);
+      await sayAndHide(source, 'HPEXPIRE fields 500 FIELDS 1 a', 'HPERSIST fields FIELDS 1 a');
+      await eventually(async () => assert.deepEqual(await present(), [0, 0, 0]));
+      await say(source, 'SET busy 0');
+      await eventually(async () => assert.equal(await redis.get('busy'), '0'));
       await whileSuspended(tool, async () => {
         await say(source, 'SET busy older; RPUSH list older');
         await say(other, 'SET busy newer');
-        await sleep(deadline + 100 - Date.now());
+        await hide(source, 'PEXPIRE lapsed 1; PEXPIRE list 1; HPEXPIRE fields 1 FIELDS 1 a');
+        await eventually(async () => {
+          assert.equal(await source.call('EXISTS', 'lapsed', 'list'), 0);
+          assert.equal(await source.call('HEXISTS', 'fields', 'a'), 0);
+        });
         await say(source, 'SET lapsed older; HSET fields b older; FLUSHDB');
         await say(other, 'SET lapsed newer; HSET fields b newer; RPUSH list newer');
+        await reported(['busy', 'lapsed', 'fields', 'list']);
       });
       tool.signal('SIGINT');
       const { code, output } = await tool.exited();
-      const redis = await other.connect();
       const kept = [redis.get('busy'), redis.get('lapsed'), redis.hget('fields', 'b'), redis.lindex('list', 0)];
       assert.deepEqual([code, ...(await Promise.all(kept))], [1, 'newer', 'newer', 'newer', 'newer']);
       const named = output.match(/[\w ]+(?="?: a \w+ is left out)/g)?.sort();
@@ -123,7 +154,9 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
       `${name}: expiries and the tool's own writes hold no delayed change back`,
       { skip: noReference },
       async (t) => {
-        const [source, [target]] = await Promise.all([startReference(t, { directives: PROMPT }), startTarget(t)]);
+        // The backlog must hold all changes until the tool has reconnected, however long that takes.
+        const directives = { ...PROMPT, 'repl-backlog-size': '256mb' };
+        const [source, [target]] = await Promise.all([startReference(t, { directives }), startTarget(t)]);
         await say(source, 'SET soon 0 EX 20');
         const tool = follow(t, source, target);
         await tool.printed('up to date');
@@ -158,11 +191,13 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
     const [source, { nodes }] = await Promise.all([startRedis(t, { directives: PROMPT }), startNodes(t, { count: 3 })]);
     const tool = follow(t, source, nodes[0]);
     await tool.printed('up to date');
+    const reported = await watchReports(nodes[0], nodes[1]);
     for (let i = 0; i < 100; i++) await source.call('SET', 'k', i);
     await eventually(async () => assert.equal(await nodes[0].call('GET', 'k'), '99'));
     await say(source, 'ACL SETUSER default -psync -sync; CLIENT KILL TYPE replica; SET k older');
     await sleep(2 * DELAY_MS);
     await nodes[1].call('SET', 'k', 'newer');
+    await reported(['k']);
     await say(source, 'ACL SETUSER default +@all');
     await tool.printed('"k": a SET is left out');
     tool.signal('SIGINT');

@@ -27,6 +27,24 @@ export async function say(node: TestNode, lines: string): Promise<void> {
   for (const line of linesOf(lines)) await node.call(...(line.split(' ') as [string]));
 }
 
+const PARTLY_REPLICATED = `for i, line in ipairs(ARGV) do
+  if i == 2 then redis.set_repl(redis.REPL_NONE) end
+  local words = {}
+  for word in line:gmatch('%S+') do table.insert(words, word) end
+  redis.call(unpack(words))
+end`;
+
+/**
+ * Runs a command at a Redis, and in the same instant `hidden` commands that it does not replicate. A test can thus give
+ * the target a short TTL, and keep the key at the source for as long as the next steps take.
+ */
+export async function sayAndHide(source: TestNode, replicated: string, hidden: string): Promise<void> {
+  await source.call('EVAL', PARTLY_REPLICATED, 0, replicated, ...linesOf(hidden));
+}
+
+/** Runs commands that a Redis does not replicate. */
+export const hide = (source: TestNode, hidden: string) => sayAndHide(source, 'PING', hidden);
+
 /** Starts `gramme import --follow`. It ends with a signal, so it needs a process of its own. */
 export function follow(scope: Scope, from: { url: string }, to: TestNode, ...options: string[]): Child {
   return launchTool(scope, ['import', from.url, '--follow', ...to.at, ...options]);
