@@ -171,7 +171,8 @@ export class ToolConnection {
   /** Pings the server whenever the connection is idle, so that the server's `timeout` does not close it. */
   keepAlive(): void {
     const ping = () => {
-      const isIdle = this.waiting.length === 0 && performance.now() - this.silentSince >= KEEP_ALIVE_MS;
+      // The reply to the last ping has come a little less than one interval ago, and must not count as work.
+      const isIdle = this.waiting.length === 0 && performance.now() - this.silentSince >= KEEP_ALIVE_MS / 2;
       if (!isIdle || this.socket.writableEnded) return;
       this.probes++;
       const done = () => this.probes--;
