@@ -4,6 +4,7 @@
  *   npm run fresh-install                 on the newest Node.js
  *   npm run fresh-install -- 22 24        on these
  *   npm run fresh-install -- --tests 26   the tests of the SQLite engine and of durability there, too, with Node's own SQLite
+ *   npm run fresh-install -- --long-tests the long tests of the same files
  */
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
@@ -20,8 +21,9 @@ const ENGINE_TESTS = [
 ];
 
 const args = process.argv.slice(2);
-const withTests = args.includes('--tests');
-const versions = args.filter((arg) => arg !== '--tests');
+const EFFORTS: Record<string, string> = { '--tests': 'usual', '--long-tests': 'long' };
+const efforts = args.flatMap((arg) => EFFORTS[arg] ?? []);
+const versions = args.filter((arg) => !(arg in EFFORTS));
 
 const work = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-fresh-'));
 process.on('exit', () => fs.rmSync(work, { recursive: true, force: true }));
@@ -55,8 +57,7 @@ async function tryOn(version: string): Promise<void> {
   project.install(tarball);
   await project.check();
 
-  if (!withTests) return;
-  for (const effort of ['usual', 'long'])
+  for (const effort of efforts)
     execFileSync(path.join(bin, 'node'), ['--import', 'tsx', '--test', '--test-concurrency=2', ...ENGINE_TESTS], {
       cwd: ROOT,
       env: { ...project.env, PATH: `${bin}:${process.env['PATH']}`, GRAMME_SQLITE: 'node:sqlite', TEST_EFFORT: effort },

@@ -10,9 +10,11 @@ import * as os from 'node:os';
 import * as path from 'node:path';
 import { ROOT } from '../compat-tests/harness/project.ts';
 import { Project, pack } from './release/installation.ts';
+import { missingRuns } from './release/passed-runs.ts';
 import { CHANGELOG, PLACES, versionsIn, withRelease, withVersion } from './release/versions.ts';
 
-const TESTS = ['test:image', 'check', 'test:long'];
+/** These run with the new version in place. `.ci/run` has run all other tests on the commit. */
+const TESTS = ['test:image', 'check'];
 
 process.chdir(ROOT);
 const read = (file: string) => fs.readFileSync(file, 'utf8');
@@ -57,6 +59,8 @@ async function tryOut(tarball: string, folder: string): Promise<void> {
 async function release(version: string): Promise<void> {
   if (status() !== '') throw new Error(`the tree is not clean; commit or remove these changes first:\n${status()}`);
   const edits = editsFor(version);
+  const missing = missingRuns(git('rev-parse', '--git-common-dir'), git('rev-parse', 'HEAD'));
+  if (missing.length > 0) throw new Error(`these must first pass on this commit:\n  ${missing.join('\n  ')}`);
   const state = () => [git('rev-parse', 'HEAD'), status(), git('diff', 'HEAD')].join('\n');
 
   const work = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-release-'));

@@ -4,6 +4,7 @@
  *
  *   npm test                     a test of every feature
  *   npm run test:long            the variants and larger sizes that `npm test` leaves out
+ *   npm run test:release         the release tier: bulk seeds, matrices and measurements; --part NAME runs one part
  *   npm run test:search          new seeds, more rounds and larger sizes; TEST_SEED repeats a search
  *   TEST_SEED=7 npm test         other seeds, at the usual sizes
  *   npm run test:quick           the files of `npm test` that take a moment
@@ -18,11 +19,15 @@ import { expectedSkips, thisMachine } from './test/expected-skips.ts';
 import { belongsTo, type Effort, type TestFile, testFiles } from './test/files.ts';
 import { runFiles } from './test/lanes.ts';
 import { Output } from './test/output.ts';
+import { releasePartNamed, releasePartOf } from './test/release-parts.ts';
 
 const flag = { type: 'boolean' } as const;
+const text = { type: 'string' } as const;
 
-function selectFiles(effort: Effort, words: readonly string[], isQuick: boolean): TestFile[] {
+function selectFiles(effort: Effort, words: readonly string[], isQuick: boolean, part?: string): TestFile[] {
+  if (part !== undefined && effort !== 'release') throw new Error('only npm run test:release has parts');
   const files = testFiles()
+    .filter((file) => part === undefined || releasePartOf(file) === releasePartNamed(part))
     .filter(({ path }) => words.length === 0 || words.some((word) => path.includes(word)))
     .filter((file) => belongsTo(effort, file) && (file.isQuick || !isQuick));
   if (files.length === 0) throw new Error('no test file matches');
@@ -31,14 +36,14 @@ function selectFiles(effort: Effort, words: readonly string[], isQuick: boolean)
 
 async function main(): Promise<boolean> {
   const { values: flags, positionals: words } = parseArgs({
-    options: { long: flag, search: flag, quick: flag, verbose: flag, name: { type: 'string' } },
+    options: { long: flag, release: flag, search: flag, quick: flag, verbose: flag, name: text, part: text },
     allowPositionals: true,
   });
-  const effort: Effort = flags.search ? 'search' : flags.long ? 'long' : 'usual';
+  const effort: Effort = flags.search ? 'search' : flags.release ? 'release' : flags.long ? 'long' : 'usual';
   process.env['TEST_EFFORT'] = effort;
   if (effort === 'search') console.log(`TEST_SEED=${(process.env['TEST_SEED'] ??= String(randomInt(1000, 2 ** 30)))}`);
 
-  const files = selectFiles(effort, words, flags.quick === true);
+  const files = selectFiles(effort, words, flags.quick === true, flags.part);
   console.log(`Running ${files.length} test file${files.length === 1 ? '' : 's'} on Node.js ${process.versions.node}`);
   await compile(files.some(({ isolation }) => isolation !== 'simulated'));
   const output = new Output(process.stdout, {

@@ -5,18 +5,25 @@ on:
   push:
     branches: [main]
   pull_request:
+  # A run that is started by hand also runs each part of the release tier.
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(github.event_name == 'workflow_dispatch' && '["", "simulator", "programs", "sizes"]' || '[""]') }}
+    # These are the budgets of docs/internals/TESTING.md.
+    timeout-minutes: ${{ matrix.part == '' && 40 || 60 }}
     # .ci/run installs packages of Debian 12 as root. The tests of the deployment files make network namespaces and
     # mount file systems, which takes a privileged container.
     container:
@@ -35,4 +42,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part != '' && format('--release {0}', matrix.part) || '' }}

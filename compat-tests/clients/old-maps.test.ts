@@ -131,7 +131,7 @@ async function settled(nodes: EmbeddedServer[]): Promise<void> {
 
 const skip = needs('Linux, which has all of 127.0.0.0/8', process.platform === 'linux');
 
-for (const moved of cases([1], [3]))
+for (const moved of cases([], [1, 3]))
   scaledTest(
     `cluster clients see each key once while ${moved} of 3 nodes restart at new addresses`,
     { skip },

@@ -18,7 +18,7 @@ import './programs/wide-scripts.ts';
 import { cases } from '../../src/sim/effort.ts';
 import { definePrograms } from './programs/targets.ts';
 
-// LangChain takes longer to load than its tests take, so only the long run loads it.
+// LangChain takes longer to load than its tests take, so `npm test` does not load it.
 for (const load of cases([], [() => import('./programs/langchain.ts')])) await load();
 
 definePrograms();

@@ -7,7 +7,7 @@
 
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
-import { longTest } from '../../src/sim/effort.ts';
+import { releaseTest } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { sharedNodes } from '../harness/start.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
@@ -68,13 +68,13 @@ async function compare(t: TestContext, sides: readonly TestNode[][], wrong: () =
   }
 }
 
-longTest('five nodes cut into three and two: both sides are as fast as before', async (t) => {
+releaseTest('five nodes cut into three and two: both sides are as fast as before', async (t) => {
   const cluster = await fiveNodes();
   const [few, many] = [cluster.nodes.slice(0, 2), cluster.nodes.slice(2)];
   await compare(t, [few, many], () => cluster.cut(few, many));
 });
 
-longTest('two of five nodes are paused: the others are as fast as before', async (t) => {
+releaseTest('two of five nodes are paused: the others are as fast as before', async (t) => {
   const cluster = await fiveNodes();
   const [still, others] = [cluster.nodes.slice(0, 2), cluster.nodes.slice(2)];
   await compare(t, [others], async () => {

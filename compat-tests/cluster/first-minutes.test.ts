@@ -14,7 +14,7 @@ import { launchTool } from '../harness/tool.ts';
 
 const JOINING = { 'cluster-auto-join': true, 'cluster-secret': 's', 'cluster-partitions': 32 };
 
-test('a node that waits for its cluster says so, to clients and in its log', async (t) => {
+longTest('a node that waits for its cluster says so, to clients and in its log', async (t) => {
   const nobody = await freePort();
   const node = await launchNode(t, { directives: { ...JOINING, 'cluster-seeds': `127.0.0.1:${nobody}` } });
   await node.child.printed(/cluster bus is open/);

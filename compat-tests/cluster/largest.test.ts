@@ -5,7 +5,7 @@
  */
 
 import assert from 'node:assert/strict';
-import { longTest } from '../../src/sim/effort.ts';
+import { releaseTest } from '../../src/sim/effort.ts';
 import { sharedNodes } from '../harness/start.ts';
 import { assertAllServe, assertManyValues, assertOneValue, MB, readFrom } from './large-values.ts';
 
@@ -15,7 +15,7 @@ const COPIED_MS = 120_000;
 
 const threeNodes = sharedNodes({ count: 3, mode: 'process' });
 
-longTest('a write of 65 MB that only one node has taken reaches the others when they are back', async () => {
+releaseTest('a write of 65 MB that only one node has taken reaches the others when they are back', async () => {
   const cluster = await threeNodes();
   const value = Buffer.alloc(BYTES, 'large');
   await readFrom(cluster, 1);
@@ -34,8 +34,10 @@ longTest('a write of 65 MB that only one node has taken reaches the others when 
   await assertAllServe(cluster);
 });
 
-longTest('a value of 65 MB can be written and read at any node', async () => assertOneValue(await threeNodes(), BYTES));
+releaseTest('a value of 65 MB can be written and read at any node', async () =>
+  assertOneValue(await threeNodes(), BYTES),
+);
 
-longTest('a command and a reply may have 80 MB in many values', async () =>
+releaseTest('a command and a reply may have 80 MB in many values', async () =>
   assertManyValues(await threeNodes(), 10 * MB),
 );

@@ -3,12 +3,14 @@
  * Nodes of the last release are upgraded one by one, and clients write at old and new ones. Afterwards all counts are
  * right. The test builds that release from the repository's history.
  */
+
 import assert from 'node:assert/strict';
 import { execFile, spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import { promisify } from 'node:util';
+import { longTest } from '../../src/sim/effort.ts';
 import { NODE_FLAGS } from '../harness/child.ts';
 import { freshDirectory, removeDirectory } from '../harness/directories.ts';
 import type { ProcessNode } from '../harness/node.ts';
@@ -48,7 +50,7 @@ async function buildOldServer(t: TestContext): Promise<string> {
   return path.join(directory, 'bin/gramme-server');
 }
 
-test('nodes are upgraded one by one', { skip }, async (t) => {
+longTest('nodes are upgraded one by one', { skip }, async (t) => {
   const command = [process.execPath, ...NODE_FLAGS, await buildOldServer(t)];
   const cluster = await startNodes(t, { count: 3, mode: 'process', command });
   const upgrade = async (node: ProcessNode) => {

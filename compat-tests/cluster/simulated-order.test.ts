@@ -1,7 +1,8 @@
 // @isolation simulated
 /** The order of a connection's commands on a simulated cluster (`simulated-order.ts`). */
+
 import assert from 'node:assert/strict';
-import { longTest, seeds } from '../../src/sim/effort.ts';
+import { bulkSeeds, releaseTest, seeds, tieredTest } from '../../src/sim/effort.ts';
 import { findDisorder, IN_DOUBT, type Trouble } from './simulated-order.ts';
 
 const SLOW = { pause: true, kill: true, meanMs: 15 };
@@ -15,12 +16,12 @@ const TROUBLES: [string, Trouble, number][] = [
 ];
 
 for (const [what, trouble, count] of TROUBLES)
-  for (const seed of seeds(0, count, 100))
-    longTest(`commands keep their order when ${what} (seed ${seed})`, async () => {
+  for (const seed of bulkSeeds(0, count, 100))
+    tieredTest(`commands keep their order when ${what} (seed ${seed})`, async () => {
       assert.equal(await findDisorder(seed, trouble), null);
     });
 
-longTest(
+releaseTest(
   "so they do when the client's own node is paused together with another, and few runs end in doubt",
   async () => {
     const found: (string | null)[] = [];

@@ -1,8 +1,9 @@
 // @isolation shared
 /** `connect` on real clusters: stops, kills, freezes, cuts, and the preferred node. None has a Sentinel directive. */
+
 import assert from 'node:assert/strict';
 import type { GrammeClient } from '../../src/client.ts';
-import { longTest, test } from '../../src/sim/effort.ts';
+import { laterTest, longTest, test, tiers } from '../../src/sim/effort.ts';
 import type { TestCluster } from '../harness/cluster.ts';
 import { startNodes } from '../harness/start.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
@@ -77,8 +78,8 @@ longTest('a client follows the preferred node, but its pinned duplicates stay', 
   await reaches(pinned[1], (port) => port === lead.port);
 });
 
-for (const coordinators of ['each', 'one'])
-  longTest(`a rolling restart causes no error, with cluster-coordinators ${coordinators}`, async (t) => {
+for (const coordinators of tiers([], ['one'], ['each']))
+  laterTest(`a rolling restart causes no error, with cluster-coordinators ${coordinators}`, async (t) => {
     const args = ['--user', 'app on >p ~* &* +@all -@admin +client|list -flushall -flushdb'];
     const directives = { 'cluster-coordinators': coordinators };
     const cluster = await startNodes(t, { count: 3, mode: 'process', args, directives });

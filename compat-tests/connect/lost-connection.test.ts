@@ -1,11 +1,13 @@
 // @isolation shared
 /** What `connect` does with each kind of command and of state when a connection is lost at an exact moment. */
+
 import assert from 'node:assert/strict';
-import { type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { isNotConnectionError } from 'bullmq';
 import { Mutex } from 'redis-semaphore';
 import type { ConnectOptions, GrammeClient } from '../../src/client.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { shared } from '../harness/scope.ts';
 import { startNode } from '../harness/start.ts';
@@ -345,20 +347,23 @@ for (const enableAutoPipelining of [false, true]) {
   });
 }
 
-test('connections that have fallen silent are replaced, although new probes of the same node get answers', async (t) => {
-  const { node, redis, relays } = await setUp(t);
-  const subscriber = kept(t, redis.duplicate());
-  await subscriber.subscribe('news');
-  await redis.set('k', 'v');
-  const message = new Promise((resolve) => subscriber.on('message', (_, text) => resolve(text)));
-  const ready = readyAgain(subscriber);
-  for (const relay of relays) relay.forget();
-  assert.equal(await arrival('the reply', redis.get('k')), 'v');
-  await ready;
-  await subscriber.ping();
-  await node.call('PUBLISH', 'news', 'hello');
-  assert.equal(await arrival('the message', message), 'hello');
-});
+longTest(
+  'connections that have fallen silent are replaced, although new probes of the same node get answers',
+  async (t) => {
+    const { node, redis, relays } = await setUp(t);
+    const subscriber = kept(t, redis.duplicate());
+    await subscriber.subscribe('news');
+    await redis.set('k', 'v');
+    const message = new Promise((resolve) => subscriber.on('message', (_, text) => resolve(text)));
+    const ready = readyAgain(subscriber);
+    for (const relay of relays) relay.forget();
+    assert.equal(await arrival('the reply', redis.get('k')), 'v');
+    await ready;
+    await subscriber.ping();
+    await node.call('PUBLISH', 'news', 'hello');
+    assert.equal(await arrival('the message', message), 'hello');
+  },
+);
 
 test("with the manual's client, a lock of redis-semaphore survives a refresh in doubt", async (t) => {
   const { node, redis, relays, cut } = await setUp(t);

@@ -6,7 +6,7 @@
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { cases, effort, scaledTest } from '../../src/sim/effort.ts';
+import { effort, tieredTest, tiers } from '../../src/sim/effort.ts';
 import { sleep } from '../harness/waiting.ts';
 import { allIsWell } from './all-is-well.ts';
 import { FEWER_PARTITIONS } from './container.ts';
@@ -16,7 +16,8 @@ import { newSecret } from './manifest.ts';
 import { Namespace } from './stateful-set.ts';
 import { ALL_STEPS, type Story, stepsOf } from './steps.ts';
 
-const STORIES = cases<Story>(
+const STORIES = tiers<Story>(
+  [],
   [{ name: 'pods become a cluster', directives: FEWER_PARTITIONS, steps: 1 }],
   [
     { name: 'pods of the manifest as it is keep their data', directives: [], steps: effort(2, ALL_STEPS) },
@@ -25,7 +26,7 @@ const STORIES = cases<Story>(
 );
 
 for (const { name, directives, steps } of STORIES)
-  scaledTest(name, { skip }, async (t) => {
+  tieredTest(name, { skip }, async (t) => {
     const [{ image, network }, secret] = [machine(), newSecret()];
     const live = new Namespace('live', image, network, secret, directives);
     // the careless drill: with the same secret, on the same network

@@ -11,7 +11,7 @@ import { generateKeyPairSync, randomUUID } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { promisify } from 'node:util';
-import { longTest, test } from '../../src/sim/effort.ts';
+import { releaseTest, test } from '../../src/sim/effort.ts';
 import { Child } from '../harness/child.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import { registryEnvironment } from '../harness/environment.ts';
@@ -46,7 +46,7 @@ test('the Dockerfile copies exactly what .dockerignore lets through', () => {
   for (const file of copied) assert.ok(fs.existsSync(path.join(ROOT, file)), file);
 });
 
-longTest("the Dockerfile's first stage builds from the files that it copies", async () => {
+releaseTest("the Dockerfile's first stage builds from the files that it copies", async () => {
   const stage = path.join(work, 'stage');
   // npm sets variables about this project for its scripts
   const env = Object.fromEntries(
@@ -143,7 +143,7 @@ async function startApiServer(scope: Scope): Promise<(command: string) => Promis
   return shell;
 }
 
-longTest('Kubernetes takes the manifest, under its strictest rules', { skip: noKubernetes }, async (t) => {
+releaseTest('Kubernetes takes the manifest, under its strictest rules', { skip: noKubernetes }, async (t) => {
   const shell = await startApiServer(t);
   await shell('kubectl create namespace live');
   await shell('kubectl label namespace live pod-security.kubernetes.io/warn=restricted');

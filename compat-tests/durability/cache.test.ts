@@ -8,7 +8,7 @@ import assert from 'node:assert/strict';
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TestContext } from 'node:test';
-import { longTest, test } from '../../src/sim/effort.ts';
+import { laterTest, releaseTest, test, tiers } from '../../src/sim/effort.ts';
 import { varied } from '../../src/sim/world/random.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { info, type Pipeline, sendAll } from '../harness/pipeline.ts';
@@ -32,8 +32,8 @@ const MAX_DISK = 13 * MB;
 
 const count = async (client: Pipeline) => Number((await client.call('DBSIZE')).slice(1));
 
-for (const writes of [16_000, STEADY_WRITES])
-  longTest(
+for (const writes of tiers([], [16_000], [STEADY_WRITES]))
+  laterTest(
     `with ${writes} keys, more than fit, the server stays bounded, and keys that are read stay, also over a restart`,
     async (t) => {
       const directory = temporaryDirectory(t);
@@ -228,6 +228,6 @@ async function compareHitRates(t: TestContext, policy: string): Promise<void> {
   assert.ok(share[0] > 0.9 * share[1], `${policy}: ${share}`);
 }
 
-longTest('the hit rate is as in Redis', { skip: noRedis }, (t) =>
+releaseTest('the hit rate is as in Redis', { skip: noRedis }, (t) =>
   Promise.all(['allkeys-lru', 'allkeys-lfu', 'allkeys-random'].map((policy) => compareHitRates(t, policy))),
 );

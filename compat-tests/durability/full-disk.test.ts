@@ -262,7 +262,7 @@ async function expectRoomFrom(scope: Scope, add: (n: number) => string[], shrink
   assert.equal(await (await embedOn(scope, directory)).call(count, 'key'), 100);
 }
 
-test('trimming a list that is larger than the free space ends a full disk', { skip }, (t) =>
+longTest('trimming a list that is larger than the free space ends a full disk', { skip }, (t) =>
   expectRoomFrom(t, (n) => ['RPUSH', 'key', ...named(n)], [['LTRIM', 'key', '-100', '-1']], 'LLEN'),
 );
 

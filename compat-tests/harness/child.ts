@@ -15,7 +15,7 @@ const MAX_OUTPUT = 1_000_000;
 const PAGE_BYTES = 4096;
 
 /** Tests with fixed seeds save processor time. Searches, benchmarks and the soak test run a server as people do. */
-export const IS_THRIFTY = ['usual', 'long'].includes(process.env['TEST_EFFORT'] ?? '');
+export const IS_THRIFTY = ['usual', 'long', 'release'].includes(process.env['TEST_EFFORT'] ?? '');
 
 /**
  * The options of Node.js that save processor time. A process that lives for seconds spends a quarter of its time on

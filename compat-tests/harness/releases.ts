@@ -4,7 +4,7 @@
  */
 import { spawnSync } from 'node:child_process';
 import { REDIS_VERSION } from '../../src/base/version.ts';
-import { cases } from '../../src/sim/effort.ts';
+import { tiers } from '../../src/sim/effort.ts';
 import type { ProcessNode } from './node.ts';
 import { findProgram, needs } from './programs.ts';
 import type { Scope } from './scope.ts';
@@ -56,15 +56,13 @@ export const OTHER_RELEASES = orMissing(others, 'Redis 8 or Valkey in OTHER_SERV
 export const ALL_RELEASES = orMissing([...(hasRedis ? [releaseOf('redis-server')] : []), ...others], 'redis-server');
 
 /**
- * The releases for a `scaledTest`: one of them in `npm test`, and the rest in `npm run test:long`.
- * @param usual the index of that one; the first if there are fewer
+ * Returns the releases for a `tieredTest`. This suite gets one of them, and the release tier gets the rest. That one is
+ * the first of `OTHER_SERVERS`, or else the first of the list.
  */
-export function releaseCases(usual: number): Release[] {
-  const one = ALL_RELEASES[usual] ?? ALL_RELEASES[0];
-  return cases(
-    ALL_RELEASES.filter((release) => release === one),
-    ALL_RELEASES.filter((release) => release !== one),
-  );
+export function releaseCases(suite: 'usual' | 'long', releases: readonly Release[] = ALL_RELEASES): Release[] {
+  const one = [others[0] ?? releases[0]];
+  const rest = releases.filter((release) => !one.includes(release));
+  return suite === 'usual' ? tiers(one, [], rest) : tiers([], one, rest);
 }
 
 /** The release whose replies Gramme follows, such as `8.8`. Others print numbers and word errors differently. */

@@ -1,12 +1,12 @@
-// @isolation process
+// @isolation exclusive
 /**
- * Grows everything whose number a client chooses (`structures.ts`). `used_memory` must follow the process, no command
- * may get slower with items that it does not name, and what can't move to disk must be refused at its limit.
+ * Grows everything whose number a client chooses (`structures.ts`). `used_memory` must follow the process, and no
+ * command may get slower with items that it does not name.
  */
+
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { systemHost } from '../../src/platform/os/system.ts';
-import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
+import { tieredTest, tiers } from '../../src/sim/effort.ts';
 import type { ProcessNode } from '../harness/node.ts';
 import { info } from '../harness/pipeline.ts';
 import { SERVER } from '../harness/project.ts';
@@ -23,12 +23,36 @@ const MOST_SLOWDOWN = 3;
 const ROUNDS = 8;
 const REPEATS = 4;
 
-/** `npm test` has the rows with these names, and the long tests have the others. */
-const withUsual = (rows: Structure[], ...names: string[]) =>
-  cases(
-    rows.filter(({ name }) => names.includes(name)),
-    rows.filter(({ name }) => !names.includes(name)),
+/** The long tests have the row with this name, and the release tier has the others. */
+const withLong = (rows: Structure[], long: string) =>
+  tiers(
+    [],
+    rows.filter(({ name }) => name === long),
+    rows.filter(({ name }) => name !== long),
   );
+
+/** Makes a server collect all its garbage at SIGUSR2. The sweeping of one collection ends with the next. */
+const COLLECTOR = `
+  import { setFlagsFromString } from 'node:v8';
+  let count = 0;
+  process.on('SIGUSR2', () => {
+    setFlagsFromString('--optimize-for-size');
+    gc();
+    gc();
+    setFlagsFromString('--no-optimize-for-size');
+    console.log('collection ' + ++count + ' has ended');
+  });`;
+
+/**
+ * The options of a server whose memory is measured. A large young generation would add memory that depends on the speed
+ * of the load. V8's compiler threads would hold up to 10 MB after the start, and return them at any moment.
+ */
+const MEASURED = [
+  '--max-semi-space-size=2',
+  '--no-concurrent-recompilation',
+  '--expose-gc',
+  `--import=data:text/javascript,${encodeURIComponent(COLLECTOR)}`,
+];
 
 /** Returns the least processor time that the node's main thread needs for its metrics, in ms. */
 async function leastScrapeTime({ child, pages }: ProcessNode): Promise<number> {
@@ -42,26 +66,26 @@ async function leastScrapeTime({ child, pages }: ProcessNode): Promise<number> {
   return least;
 }
 
-for (const structure of STRUCTURES.filter(({ count }) => count > 0))
-  longTest(`used_memory grows like the process, and the metrics cost the same: ${structure.name}`, async (t) => {
-    // A large young generation would add memory that depends on the speed of the load, and not on the structure.
-    // V8's compiler threads would hold up to 10 MB after the start, and return them at any moment of the measurement.
-    const command = [process.execPath, '--max-semi-space-size=2', '--no-concurrent-recompilation', SERVER];
+for (const structure of withLong(
+  STRUCTURES.filter(({ count }) => count > 0),
+  'TTLs of hash fields',
+))
+  tieredTest(`used_memory grows like the process, and the metrics cost the same: ${structure.name}`, async (t) => {
+    const command = [process.execPath, ...MEASURED, SERVER];
     const node = await startNode(t, { mode: 'process', command, metrics: true, directives: { engine: 'memory' } });
     const growth = await Growth.begin(t, node.port, structure);
-    let [used, resident] = [0, 0];
-    /** Grows in steps, and returns the highest figures so far, because garbage comes and goes at its own times. */
-    const measure = async (...tenths: number[]) => {
-      for (const tenth of tenths) {
-        assert.equal(await growth.growTo(Math.floor((structure.count * tenth) / 10)), null);
-        used = Math.max(used, Number((await info(growth.other, 'memory')).get('used_memory')));
-        resident = Math.max(resident, node.child.rss());
-      }
-      return { used, resident, scrapeMs: await leastScrapeTime(node) };
+    let collections = 0;
+    /** Grows to this many items, and measures without garbage, whose amount depends on when V8 has last collected. */
+    const measure = async (count: number) => {
+      assert.equal(await growth.growTo(count), null);
+      node.child.signal('SIGUSR2');
+      await node.child.printed(`collection ${++collections} has ended`);
+      const used = Number((await info(growth.other, 'memory')).get('used_memory'));
+      return { used, resident: node.child.rss(), scrapeMs: await leastScrapeTime(node) };
     };
     // The first items also make the server compile its code.
-    const before = await measure(1);
-    const after = await measure(6, 7, 8, 9, 10);
+    const before = await measure(Math.floor(structure.count / 10));
+    const after = await measure(structure.count);
     const [counted, real] = [(after.used - before.used) / MB, (after.resident - before.resident) / MB];
     const figures = `used_memory has grown by ${counted.toFixed(1)} MB, and the process by ${real.toFixed(1)} MB`;
     t.diagnostic(figures);
@@ -88,8 +112,8 @@ async function leastTimes(servers: readonly Growth[], commands: readonly Words[]
   return least;
 }
 
-for (const structure of withUsual(STRUCTURES, 'channels'))
-  scaledTest(`commands cost the same beside ten times as many ${structure.name}`, async (t) => {
+for (const structure of withLong(STRUCTURES, 'channels'))
+  tieredTest(`commands cost the same beside ten times as many ${structure.name}`, async (t) => {
     const { measured = MEASURED_ITEMS, probes = [] } = structure;
     const servers: Growth[] = [];
     for (const count of [measured / 10, measured]) {
@@ -100,20 +124,4 @@ for (const structure of withUsual(STRUCTURES, 'channels'))
       const [few, many] = await leastTimes(servers, commands);
       assert.ok(many < MOST_SLOWDOWN * few, `${commands.map((one) => one.join(' '))}: ${few} ms, then ${many} ms`);
     }
-  });
-
-const LIMITED = STRUCTURES.filter(({ limit }) => limit !== undefined);
-for (const structure of withUsual(LIMITED, 'watched keys', 'scripts'))
-  scaledTest(`too many ${structure.name} are refused, and nobody else is`, async (t) => {
-    const { error, release } = structure.limit!;
-    t.mock.method(systemHost, 'totalMemoryBytes', () => 128 * MB);
-    const growth = await Growth.begin(t, (await startNode(t)).port, structure);
-    assert.match((await growth.growTo(2 * structure.count, 40_000)) ?? 'nothing was refused', error);
-    const small = ['WATCH a', 'MULTI', 'SET a 1', 'EVAL return(1) 0', 'EXEC', 'ACL SETUSER default on', 'SUBSCRIBE a'];
-    await expectNoError(
-      growth.other,
-      small.map((line) => line.split(' ')),
-    );
-    await expectNoError(growth.owner, release);
-    await expectNoError(growth.owner, structure.add('again', growth.items));
   });

@@ -1,12 +1,13 @@
-// @isolation heavy
+// @isolation exclusive
 /** Values of 12 MB, and copies of large lists, work in 512 MB of memory, and no client gets an error. */
+
 import assert from 'node:assert/strict';
 import type { Redis } from 'ioredis';
-import { longTest } from '../../src/sim/effort.ts';
+import { releaseTest } from '../../src/sim/effort.ts';
 import { needs } from '../harness/programs.ts';
 import { Box, fill, keysOf, MB, VALUE } from './large-values/box.ts';
 
-longTest(
+releaseTest(
   'nine clients write values of 12 MB to three nodes',
   { skip: needs('Linux', process.platform === 'linux') },
   async (t) => {
@@ -24,7 +25,7 @@ longTest(
   },
 );
 
-longTest(
+releaseTest(
   'twelve clients copy a list of 21 MB from disk at once, by a command, a transaction and a script',
   { skip: needs('Linux', process.platform === 'linux') },
   async (t) => {
@@ -53,7 +54,7 @@ for (const [where, prefix, isMissed] of [
   ['in a group', 'g:', false],
   ['while a replica is down', '', true],
 ] as const)
-  longTest(
+  releaseTest(
     `three nodes with full caches copy a list near the copy limit three times, ${where}`,
     { skip: needs('Linux', process.platform === 'linux') },
     async (t) => {

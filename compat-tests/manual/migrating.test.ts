@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TestContext } from 'node:test';
-import { longTest } from '../../src/sim/effort.ts';
+import { longTest, releaseTest } from '../../src/sim/effort.ts';
 import { Child } from '../harness/child.ts';
 import { freePort } from '../harness/ports.ts';
 import { needs } from '../harness/programs.ts';
@@ -108,4 +108,4 @@ async function followChecklist(t: TestContext, keepsPlainText: boolean): Promise
 }
 
 longTest('a reader moves from Sentinel to nodes with TLS, and back', { skip }, (t) => followChecklist(t, false));
-longTest('a reader moves from Sentinel and changes only host names', { skip }, (t) => followChecklist(t, true));
+releaseTest('a reader moves from Sentinel and changes only host names', { skip }, (t) => followChecklist(t, true));

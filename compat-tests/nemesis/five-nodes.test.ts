@@ -4,11 +4,11 @@
  * load, which they may never do while they are starved of processor time.
  */
 
-import { effort, longTest } from '../../src/sim/effort.ts';
+import { effort, releaseTest } from '../../src/sim/effort.ts';
 import { startNodes } from '../harness/start.ts';
 import { assertRound, NOTHING_LOST } from './round-test.ts';
 
-longTest(`five nodes, everything: ${NOTHING_LOST}`, async (t) => {
+releaseTest(`five nodes, everything: ${NOTHING_LOST}`, async (t) => {
   const cluster = await startNodes(t, { count: 5, mode: 'process', directives: { 'cluster-partitions': 64 } });
   await assertRound(t, cluster, { faults: ['kill', 'add', 'isolate', 'wipe', 'leave'], restMs: effort(150, 0) });
 });

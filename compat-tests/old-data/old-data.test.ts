@@ -1,10 +1,10 @@
 // @isolation shared
 /** Today's server opens the files that each old release has written, and gives the answers that the release gave. */
+
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { test } from 'node:test';
-import { effort } from '../../src/sim/effort.ts';
+import { effort, longTest, test } from '../../src/sim/effort.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import type { EmbeddedServer } from '../harness/node.ts';
 import type { Scope } from '../harness/scope.ts';
@@ -39,22 +39,26 @@ async function assertAnswers(scope: Scope, node: EmbeddedServer, answers: readon
 }
 
 for (const recording of RECORDINGS) {
-  test(`the files of schema ${recording.schema} hold what ${recording.release} has written`, async (t) => {
-    const answers = recordedAnswers(recording);
-    assert.ok(answers.some(([[name, key], reply]) => name === 'GET' && key === 'both:plain' && reply === 'journal'));
-    const logfile = join(temporaryDirectory(t), 'log');
-    const nodes = await open(t, recording, logfile);
-    await assertAnswers(t, nodes[0], answers);
+  // `npm test` opens the files of the first release and of the latest.
+  ([RECORDINGS[0], RECORDINGS.at(-1)].includes(recording) ? test : longTest)(
+    `the files of schema ${recording.schema} hold what ${recording.release} has written`,
+    async (t) => {
+      const answers = recordedAnswers(recording);
+      assert.ok(answers.some(([[name, key], reply]) => name === 'GET' && key === 'both:plain' && reply === 'journal'));
+      const logfile = join(temporaryDirectory(t), 'log');
+      const nodes = await open(t, recording, logfile);
+      await assertAnswers(t, nodes[0], answers);
 
-    // The answers stay the same when the old rows are converted, and the old journal has become rows of today.
-    // Only files before schema 5 are converted, so `npm test` saves the time for the others.
-    if (recording.schema < effort(5, Number.POSITIVE_INFINITY)) {
-      for (const node of nodes) {
-        await eventually(async () => assert.equal(await field(node, 'file_upgrade'), 'done'));
-        await node.call('DEBUG', 'RELOAD');
+      // The answers stay the same when the old rows are converted, and the old journal has become rows of today.
+      // Only files before schema 5 are converted, so `npm test` saves the time for the others.
+      if (recording.schema < effort(5, Number.POSITIVE_INFINITY)) {
+        for (const node of nodes) {
+          await eventually(async () => assert.equal(await field(node, 'file_upgrade'), 'done'));
+          await node.call('DEBUG', 'RELOAD');
+        }
+        await assertAnswers(t, nodes.at(-1)!, answers);
       }
-      await assertAnswers(t, nodes.at(-1)!, answers);
-    }
-    assert.doesNotMatch(readFileSync(logfile, 'utf8'), /"level":[56]0/);
-  });
+      assert.doesNotMatch(readFileSync(logfile, 'utf8'), /"level":[56]0/);
+    },
+  );
 }

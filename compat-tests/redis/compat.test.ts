@@ -3,7 +3,7 @@
 // an ordinary test run notices a reply that differs from Redis's.
 
 import assert from 'node:assert/strict';
-import { cases, scaledTest, seeds, test } from '../../src/sim/effort.ts';
+import { bulkSeeds, cases, scaledTest, test, tieredTest } from '../../src/sim/effort.ts';
 import type { Address } from '../harness/clients.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { noReference, startReference } from '../harness/releases.ts';
@@ -74,11 +74,11 @@ for (const family of FAMILIES) {
 }
 
 for (const protocol of PROTOCOLS) {
-  scaledTest(
+  tieredTest(
     `replies are those of Redis: ${RANDOM_FAMILY} sequences in RESP${protocol}`,
     { skip: noReference },
     async () => {
-      const own = seeds(2, 38).map((seed) => 1000 * protocol + seed - 1);
+      const own = bulkSeeds(2, 38).map((seed) => 1000 * protocol + seed - 1);
       const pair = { server: await onDisk(), reference: await redis(), protocol };
       check(await compareRandom(own, pair, kept, { shrink: true }));
     },

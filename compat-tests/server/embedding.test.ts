@@ -6,12 +6,13 @@
  * To install, the test unpacks the package and links its dependencies, which are compiled already. A package that is
  * missing in `package.json` is not found.
  */
+
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { assertContents } from '../../scripts/release/contents.ts';
-import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
+import { cases, longTest, releaseTest, scaledTest, test } from '../../src/sim/effort.ts';
 import { Child } from '../harness/child.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { registryEnvironment } from '../harness/environment.ts';
@@ -122,7 +123,7 @@ longTest('the programs start', async () => {
   assert.match(await passes(process.execPath, [bin('gramme'), '--help']), /Usage: gramme/);
 });
 
-longTest('vitest and jest run their examples', async (t) => {
+releaseTest('vitest and jest run their examples', async (t) => {
   const tools = path.join(directory, 'tools');
   fs.mkdirSync(tools);
   const wanted = RUNNERS.map(([name, version]) => `${name}@${version}`);

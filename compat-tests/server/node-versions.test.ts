@@ -1,15 +1,16 @@
 // @isolation shared
 /**
- * Rows and hints reach their files and are read back, on each Node.js in `OTHER_NODES` (paths, separated by colons), or
- * else on this one. CI names the oldest of each line in `engines`: its `node:sqlite` can do less than the newest.
+ * Rows and hints reach their files and are read back, on this Node.js and on each in `OTHER_NODES` (paths, separated by
+ * colons). `.ci/run` names the oldest of each line in `engines`: its `node:sqlite` can do less than the newest.
  *   micromamba create -p /tmp/node22 -c conda-forge nodejs=22.13
- *   OTHER_NODES=/tmp/node22/bin/node npm run test:long -- node-versions
+ *   OTHER_NODES=/tmp/node22/bin/node npm run test:release -- node-versions
  */
+
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { longTest } from '../../src/sim/effort.ts';
+import { tieredTest, tiers } from '../../src/sim/effort.ts';
 import { stopCleanly } from '../durability/on-disk.ts';
 import { Child } from '../harness/child.ts';
 import type { ProcessNode } from '../harness/node.ts';
@@ -29,10 +30,12 @@ function shows(node: ProcessNode, field: string, value: number): Promise<void> {
   return eventually(async () => assert.equal((await node.info('everything')).get(field), String(value), field));
 }
 
-for (const node of (process.env['OTHER_NODES'] || process.execPath).split(':').filter(Boolean)) {
+const OTHER_NODES = (process.env['OTHER_NODES'] ?? '').split(':').filter(Boolean);
+
+for (const node of tiers([], [process.execPath], OTHER_NODES)) {
   const name = `Node.js ${execFileSync(node, ['--version'], { encoding: 'utf8' }).trim()}`;
 
-  longTest(`${name} writes rows and hints, and reads them after a restart`, async (t) => {
+  tieredTest(`${name} writes rows and hints, and reads them after a restart`, async (t) => {
     const env = { ...process.env, GRAMME_SQLITE: sqliteOf(node) };
     const cluster = await startNodes(t, { count: 2, mode: 'process', command: [node, SERVER], env });
     const [first, second] = cluster.nodes;

@@ -1,5 +1,6 @@
 // @isolation shared
 /** `gramme import --follow` reports only a success that it knows of, and destroys nothing on a guess. */
+
 import assert from 'node:assert/strict';
 import { describe } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -83,13 +84,16 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
         await expectFailure(servers.tool, /has not responded for 10 s|is gone/);
       });
 
-    test(`${name}: a source that restarts without its data does not empty the target`, async (t) => {
-      const { redis, gramme, tool } = await startFollowing(t, [...way, '--replace']);
-      await redis.kill();
-      await redis.restart();
-      await expectFailure(tool, /the source may have restarted without its data/);
-      assert.equal(await gramme.call('GET', 'k'), '1');
-    });
+    (way.length === 0 ? test : longTest)(
+      `${name}: a source that restarts without its data does not empty the target`,
+      async (t) => {
+        const { redis, gramme, tool } = await startFollowing(t, [...way, '--replace']);
+        await redis.kill();
+        await redis.restart();
+        await expectFailure(tool, /the source may have restarted without its data/);
+        assert.equal(await gramme.call('GET', 'k'), '1');
+      },
+    );
 
     longTest(`${name}: --recopy copies a restarted source all the same`, async (t) => {
       const { redis, gramme, tool } = await startFollowing(t, [...way, '--recopy']);

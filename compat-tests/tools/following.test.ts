@@ -3,12 +3,13 @@
  * A server is moved over with `--follow` while a program writes to it with random commands, and back again in the same
  * way. No key, deadline or consumer group differs.
  */
+
 import assert from 'node:assert/strict';
-import { effort, longTest, SEED, scaled, scaledTest } from '../../src/sim/effort.ts';
+import { effort, SEED, scaled, tieredTest } from '../../src/sim/effort.ts';
 import { contents } from '../harness/contents.ts';
 import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
-import { ALL_RELEASES, releaseCases } from '../harness/releases.ts';
+import { releaseCases } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startRedis } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
@@ -34,8 +35,8 @@ async function move(scope: Scope, source: TestNode, target: TestNode, random: Pr
   assert.deepEqual(await contents(to), await contents(from));
 }
 
-for (const { name, program, version, skip } of ALL_RELEASES)
-  longTest(`from ${name} and back, while a program writes`, { skip }, async (t) => {
+for (const { name, program, version, skip } of releaseCases('long'))
+  tieredTest(`from ${name} and back, while a program writes`, { skip }, async (t) => {
     const theirs = await startRedis(t, { program, directives: { ...PROMPT, ...SMALL_NODES } });
     const ours = await startNode(t);
     const random = new Prng(effort(1, SEED));
@@ -46,8 +47,8 @@ for (const { name, program, version, skip } of ALL_RELEASES)
     await move(t, ours, theirs, random);
   });
 
-for (const { name, program, skip } of releaseCases(1))
-  scaledTest(
+for (const { name, program, skip } of releaseCases('usual'))
+  tieredTest(
     `the append-only files of ${name} after random commands, also when they are rewritten`,
     { skip },
     async (t) => {

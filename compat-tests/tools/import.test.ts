@@ -266,7 +266,7 @@ async function startRedisCluster(scope: Scope) {
   return { masters, masterOf: (key: string) => masters[Math.floor(slotOf(key) / share)] };
 }
 
-test('all masters of a Redis Cluster are imported at once', { skip }, async (t) => {
+longTest('all masters of a Redis Cluster are imported at once', { skip }, async (t) => {
   const { masters, masterOf } = await startRedisCluster(t);
   const gramme = await startNode(t);
   const ours = await gramme.connect();

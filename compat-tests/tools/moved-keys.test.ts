@@ -3,6 +3,7 @@
  * An import has unfinished work on some keys: it reads a key again that has expired too early at the target, and it
  * restores a TTL that it has shifted. That work must follow a key that the source moves meanwhile.
  */
+
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { addressIn } from '../../src/cli/client/node-options.ts';
@@ -32,7 +33,7 @@ const TTL_MS = 500;
 const { program, skip } = ALL_RELEASES[1] ?? ALL_RELEASES[0];
 
 // Behind a long value the move arrives only after the tool has read the key again.
-for (const bytesBetween of cases([0], [4_000_000]))
+for (const bytesBetween of cases([], [0, 4_000_000]))
   scaledTest(`a key that expired too early is moved ${bytesBetween} bytes later`, { skip }, async (t) => {
     const directives = { databases: 4 * MOVES.length };
     const source = await startRedis(t, { program, directives: { ...PROMPT, ...directives } });

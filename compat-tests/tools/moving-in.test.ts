@@ -11,11 +11,11 @@ import { TargetWriter } from '../../src/cli/copy/target-writer.ts';
 import { importFiles } from '../../src/cli/migrate/aof-reader.ts';
 import { filesIn } from '../../src/cli/redis-files/manifest.ts';
 import { crc64 } from '../../src/rdb/encoding.ts';
-import { longTest, test } from '../../src/sim/effort.ts';
+import { longTest, test, tieredTest } from '../../src/sim/effort.ts';
 import { contents } from '../harness/contents.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
-import { ALL_RELEASES, noRedis } from '../harness/releases.ts';
+import { noRedis, releaseCases } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startRedis } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
@@ -160,8 +160,8 @@ test('the first start takes the files that Redis would load, and refuses in doub
   await assert.rejects(ending('*3\r\n$3', { 'aof-load-truncated': false }), /aof-load-truncated is no/);
 });
 
-for (const release of ALL_RELEASES)
-  longTest(
+for (const release of releaseCases('long'))
+  tieredTest(
     `values at the limits of a listpack's lengths come from ${release.name}, and go back`,
     { skip: release.skip },
     async (t) => {

@@ -6,12 +6,13 @@
  * The test does not race a real TTL. Redis gets a distant deadline, and the test replaces it with one that has just
  * passed in all that Redis writes: in its files, and in the stream for its replicas.
  */
+
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as net from 'node:net';
 import { join } from 'node:path';
-import { longTest, scaledTest } from '../../src/sim/effort.ts';
+import { tieredTest } from '../../src/sim/effort.ts';
 import { contents } from '../harness/contents.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
@@ -83,8 +84,8 @@ async function startProxy(scope: Scope, redis: TestNode) {
   };
 }
 
-for (const { name, program, skip } of releaseCases(1))
-  scaledTest(`${name}: keys whose first deadlines have passed, and were prolonged in time`, { skip }, async (t) => {
+for (const { name, program, skip } of releaseCases('usual'))
+  tieredTest(`${name}: keys whose first deadlines have passed, and were prolonged in time`, { skip }, async (t) => {
     const files = { appendonly: true, appendfsync: 'always', rdbchecksum: false, rdbcompression: false };
     const source = await startRedis(t, { program, directives: { ...files, ...PROMPT } });
     const target = await startNode(t);
@@ -120,8 +121,8 @@ for (const { name, program, skip } of releaseCases(1))
     assert.deepEqual(await contentsOf(started), expected, 'at a first start');
   });
 
-for (const { name, program, skip } of releaseCases(1))
-  longTest(`${name}: a key with the latest possible deadline is copied in every way`, { skip }, async (t) => {
+for (const { name, program, skip } of releaseCases('long'))
+  tieredTest(`${name}: a key with the latest possible deadline is copied in every way`, { skip }, async (t) => {
     const [source, target] = await Promise.all([startRedis(t, { program, directives: PROMPT }), startNode(t)]);
     const latest = 2n ** 63n - 1n;
     await say(source, `SET k 1 PXAT ${latest}; SAVE`);

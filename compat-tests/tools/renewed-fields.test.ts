@@ -1,8 +1,9 @@
 // @isolation shared
 /** A following import tells the expiry of a key or hash field from its deletion, and spares what was renewed. */
+
 import assert from 'node:assert/strict';
 import { describe } from 'node:test';
-import { longTest, test } from '../../src/sim/effort.ts';
+import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { OTHER_RELEASES } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
@@ -12,8 +13,8 @@ import { follow, interrupt, PROMPT, passChecks, passMarks, say } from './support
 
 const fieldsOf = async (node: TestNode, key: string) => ((await node.call('HKEYS', key)) as string[]).sort().join();
 
-for (const { name, program, skip } of OTHER_RELEASES)
-  test(`${name}: the expiry of a field spares a renewed one, and a deletion does not`, { skip }, async (t) => {
+for (const { name, program, skip } of cases(OTHER_RELEASES.slice(0, 1), OTHER_RELEASES.slice(1)))
+  scaledTest(`${name}: the expiry of a field spares a renewed one, and a deletion does not`, { skip }, async (t) => {
     const directives = { ...PROMPT, 'enable-debug-command': true };
     const [source, target] = await Promise.all([startRedis(t, { program, directives }), startNode(t)]);
     await say(source, 'DEBUG SET-ACTIVE-EXPIRE 0; HSET h renewed 1 written 1 goes 1 deleted 1 stays 1; HSET last a 1');

@@ -3,6 +3,7 @@
  * Redis passes some approximate trims on with too low an id. A following import still ends with the source's entries,
  * and an import of append-only files names the streams.
  */
+
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { longTest, test } from '../../src/sim/effort.ts';
@@ -24,7 +25,7 @@ const TRIMS = {
 const idsOf = async (node: TestNode, key: string) =>
   ((await node.call('XRANGE', key, '-', '+')) as string[][]).map(([id]) => id).join();
 
-test('trimmed entries are removed, and the work of moved programs stays', { skip: noReference }, async (t) => {
+longTest('trimmed entries are removed, and the work of moved programs stays', { skip: noReference }, async (t) => {
   const directives = { ...PROMPT, 'stream-node-max-entries': 5 };
   const [source, target] = await Promise.all([startReference(t, { directives }), startNode(t)]);
   for (const key of Object.keys(TRIMS)) {

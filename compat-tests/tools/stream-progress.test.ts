@@ -1,15 +1,16 @@
 // @isolation shared
 /** A consumer group keeps its progress on every way through Redis's format, or the tool names the group. */
+
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { addressIn } from '../../src/cli/client/node-options.ts';
 import { KeyReader, login } from '../../src/cli/copy/key-reader.ts';
 import { TargetWriter } from '../../src/cli/copy/target-writer.ts';
 import { framePayload } from '../../src/rdb/encoding.ts';
-import { longTest, test } from '../../src/sim/effort.ts';
+import { longTest, test, tieredTest } from '../../src/sim/effort.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
-import { ALL_RELEASES, noRedis } from '../harness/releases.ts';
+import { noRedis, releaseCases } from '../harness/releases.ts';
 import { atEnd, type Scope } from '../harness/scope.ts';
 import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { fails, runHere, succeeds } from '../harness/tool-here.ts';
@@ -121,8 +122,8 @@ longTest('a damaged trailer is refused', async (t) => {
   }
 });
 
-for (const { name, program, skip } of ALL_RELEASES)
-  longTest(`${name} refuses a dump with late entries, and gets the stream from the tool`, { skip }, async (t) => {
+for (const { name, program, skip } of releaseCases('long'))
+  tieredTest(`${name} refuses a dump with late entries, and gets the stream from the tool`, { skip }, async (t) => {
     const [cluster, redis] = await Promise.all([withLateEntries(t), startRedis(t, { program })]);
     const { code, said } = await runHere('import', cluster.node(0).url, ...redis.at);
     assert.match(said, NAMED);

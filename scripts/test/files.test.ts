@@ -1,5 +1,5 @@
 // @isolation simulated
-/** Every test is in `npm test` or in `npm run test:long`, and only in one of them. */
+/** Every test is in `npm test`, in `npm run test:long` or in the release tier, and only in one of them. */
 import assert from 'node:assert/strict';
 import { test } from '../../src/sim/effort.ts';
 import { belongsTo, type Isolation, readTestFile, type TestFile, testFiles } from './files.ts';
@@ -19,15 +19,25 @@ function importsFrom(module: string, text: string): string[] {
 
 test('a file with long tests takes `test` from effort.ts, or its other tests would run twice', () => {
   const runsTwice = (text: string) =>
-    /\b(longTest|scaledTest)\b/.test(text) && importsFrom('node:test', text).some((x) => x === 'test' || x === 'it');
+    /\b(longTest|releaseTest|scaledTest|tieredTest|laterTest)\b/.test(text) &&
+    importsFrom('node:test', text).some((x) => x === 'test' || x === 'it');
   assert.deepEqual(filesWhere(runsTwice), []);
 });
 
 test('a file with `cases`, `seeds` or `scaled` has a `scaledTest` or a `longTest`, or the long ones would never run', () => {
   const neverRuns = (text: string) => {
     const names = importsFrom('effort.ts', text);
-    return ['cases', 'seeds', 'scaled'].some((name) => names.includes(name)) && !/\b(longTest|scaledTest)\b/.test(text);
+    return (
+      ['cases', 'seeds', 'scaled'].some((name) => names.includes(name)) &&
+      !/\b(longTest|scaledTest|tieredTest|laterTest)\b/.test(text)
+    );
   };
+  assert.deepEqual(filesWhere(neverRuns), []);
+});
+
+test('a file with `tiers` or `bulkSeeds` has a `tieredTest`, or the release tier would never run their rest', () => {
+  const neverRuns = (text: string) =>
+    /\b(tiers|bulkSeeds|releaseCases)\(/.test(text) && !/\b(tieredTest|laterTest)\b/.test(text);
   assert.deepEqual(filesWhere(neverRuns), []);
 });
 

@@ -7,7 +7,7 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 
-export type Effort = 'usual' | 'long' | 'search';
+export type Effort = 'usual' | 'long' | 'release' | 'search';
 
 /**
  * - `simulated`: the file runs in simulated time, or in none. It shares a process of a lower priority with other
@@ -15,11 +15,9 @@ export type Effort = 'usual' | 'long' | 'search';
  * - `shared`: the file runs in real time, as a suite in a process that it shares with other files. Servers and clients
  *   are then loaded and optimised once. It must leave nothing behind.
  * - `process`: the file has a process of its own, beside other files.
- * - `heavy`: the file has a process of its own, and only files in simulated time run meanwhile. It needs the disk and
- *   most of the processor, but asserts nothing about time.
  * - `exclusive`: the file has a process of its own, and nothing else runs meanwhile.
  */
-const ISOLATIONS = ['simulated', 'shared', 'process', 'heavy', 'exclusive'] as const;
+const ISOLATIONS = ['simulated', 'shared', 'process', 'exclusive'] as const;
 export type Isolation = (typeof ISOLATIONS)[number];
 
 export interface TestFile {
@@ -80,9 +78,11 @@ function usesGenerator(file: TestFile): boolean {
 /** Says whether the file has any test for a run of this effort (`src/sim/effort.ts`). */
 export function belongsTo(effort: Effort, file: TestFile): boolean {
   const { text } = file;
-  if (effort === 'long') return /\b(longTest|scaledTest)\b/.test(text);
+  if (effort === 'long') return /\b(longTest|scaledTest|tieredTest|laterTest)\b/.test(text);
+  if (effort === 'release') return /\b(releaseTest|tieredTest|laterTest)\b/.test(text);
   if (effort === 'search')
-    return hasProperties(file) || /\bSEED\b|\b(seeds|scaled|effort)\(/.test(text) || usesGenerator(file);
-  // The hooks of a file that has only long tests would start servers for nothing.
-  return !/\blongTest\b/.test(text) || /^import .*\b(test|scaledTest)\b.*effort\.ts/m.test(text);
+    return hasProperties(file) || /\bSEED\b|\b(seeds|bulkSeeds|scaled|effort)\(/.test(text) || usesGenerator(file);
+  // The hooks of a file that has only tests of other suites would start servers for nothing.
+  const hasUsualTests = /^import \{[^}]*\b(test|scaledTest|tieredTest)\b[^}]*\} from '[^']*effort\.ts/m.test(text);
+  return hasUsualTests || !/\b(longTest|releaseTest|laterTest)\b/.test(text);
 }

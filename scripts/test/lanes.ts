@@ -1,9 +1,8 @@
 /**
  * Runs test files with the isolation that each declares (`files.ts`). A lane runs one file at a time.
  *
- * Exclusive files come first, while nothing else runs. Heavy files follow one by one, and then two lanes run the other
- * files in real time. Lanes of a lower priority give the spare processor time to the files in simulated time: one lane
- * beside the heavy files, which often wait for the disk, and two afterwards.
+ * Exclusive files come first, while nothing else runs. Then two lanes run the other files in real time, and two lanes of
+ * a lower priority give the spare processor time to the files in simulated time.
  */
 import { pathToFileURL } from 'node:url';
 import { compiled } from './compile.ts';
@@ -12,8 +11,8 @@ import { END_OF_FILE } from './reports.ts';
 import { hasFailed, type Result, TestProcess } from './test-process.ts';
 
 const MB = 2 ** 20;
-/** A file that takes more minutes than this hangs. A heavy file, or one in a shared process, has twice as long. */
-const MAX_MINUTES = { usual: 10, long: 15, search: 120 };
+/** A file that takes more minutes than this hangs. One in a shared process has twice as long. */
+const MAX_MINUTES = { usual: 10, long: 15, release: 40, search: 120 };
 /**
  * A shared process makes much garbage, and memory is cheaper than collecting it often. The process also keeps the
  * bytecode of idle functions, because a later file calls them again.
@@ -22,7 +21,7 @@ const SHARED_FLAGS = ['--min-semi-space-size=32', '--initial-old-space-size=512'
 /** Simulated clusters make much garbage that dies young, and other files need the second core. */
 const SIMULATOR_FLAGS = [...SHARED_FLAGS, '--max-semi-space-size=64', '--single-threaded-gc'];
 const REAL_TIME_FLAGS = [...SHARED_FLAGS, '--max-semi-space-size=32', '--no-parallel-scavenge'];
-/** The servers of an exclusive or heavy file need all cores, and V8 collects garbage more cheaply on one thread. */
+/** The servers of an exclusive file need all cores, and V8 collects garbage more cheaply on one thread. */
 const EXCLUSIVE_FLAGS = ['--single-threaded-gc'];
 /**
  * Makes glibc's `malloc` keep freed memory, in huge pages, which spares the simulator many page faults. Files in real
@@ -91,7 +90,7 @@ class Lanes {
     for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
       const common = this.argsOf(file.path, hasProperties(file) ? ['left-open', 'fixed-seed'] : ['left-open']);
       const args = file.isolation === 'process' ? common : [...EXCLUSIVE_FLAGS, ...common];
-      const timeoutMs = (file.isolation === 'heavy' ? 2 : 1) * this.timeoutMs;
+      const { timeoutMs } = this;
       await this.report(file, () => new TestProcess(args, { hasLowPriority: false, timeoutMs }).end());
     }
   }
@@ -128,12 +127,9 @@ export async function runFiles(files: readonly TestFile[], options: RunOptions, 
   const simulated = queueOf('simulated').sort((a, b) => isCluster(b) - isCluster(a));
   const shared = queueOf('shared');
   const apart = queueOf('process');
-  const heavy = queueOf('heavy');
-  const hasRealTime = heavy.length + shared.length + apart.length > 0;
-  const firstSimulated = lanes.together(simulated, true, hasRealTime);
-  await lanes.apart(heavy);
+  const hasRealTime = shared.length + apart.length > 0;
   await Promise.all([
-    firstSimulated,
+    lanes.together(simulated, true, hasRealTime),
     lanes.together(simulated, true, hasRealTime),
     lanes.together(shared, false).then(() => lanes.apart(apart)),
     lanes.apart(apart).then(() => lanes.together(shared, false)),

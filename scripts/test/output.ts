@@ -11,7 +11,12 @@ import { hasFailed, type Result } from './test-process.ts';
 /** The summary lists this many of the slowest files, and `--verbose` as many of the most costly. */
 const LISTED_FILES = 20;
 const CLEAR_LINE = '\r\x1b[K';
-const COMMANDS = { usual: 'npm test', long: 'npm run test:long', search: 'npm run test:search' };
+const COMMANDS = {
+  usual: 'npm test',
+  long: 'npm run test:long',
+  release: 'npm run test:release',
+  search: 'npm run test:search',
+};
 
 export interface Terminal {
   write(text: string): unknown;

@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { gunzipSync, gzipSync } from 'node:zlib';
-import { scaledTest } from '../../../src/sim/effort.ts';
+import { tieredTest } from '../../../src/sim/effort.ts';
 import { clientCases } from './clients.ts';
 import { onEveryServer } from './targets.ts';
 
 onEveryServer('binary values', (target) => {
   for (const [name, connect] of clientCases('node-redis')) {
-    scaledTest(`over ${name}`, async () => {
+    tieredTest(`over ${name}`, async () => {
       const client = await connect(target);
       try {
         const everyByte = Buffer.from(Array.from({ length: 256 }, (_, i) => i));

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { scaledTest } from '../../../src/sim/effort.ts';
+import { tieredTest } from '../../../src/sim/effort.ts';
 import { DEADLINE_MS, sleep } from '../../harness/waiting.ts';
 import { type Client, clientCases } from './clients.ts';
 import { onEveryServer } from './targets.ts';
@@ -57,7 +57,7 @@ class Cache {
 
 onEveryServer('cache-aside', (target) => {
   for (const [name, connect] of clientCases('node-redis')) {
-    scaledTest(`over ${name}`, async () => {
+    tieredTest(`over ${name}`, async () => {
       const clients = await Promise.all([connect(target), connect(target), connect(target)]);
       try {
         let price = 10;

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { afterEach } from 'node:test';
 import { type BasicClientSideCache, createClient, createClientPool } from 'redis';
-import { longTest, scaled, scaledTest } from '../../../src/sim/effort.ts';
+import { laterTest, scaled, tieredTest } from '../../../src/sim/effort.ts';
 import { eventually, sleep } from '../../harness/waiting.ts';
 import { onEveryServer } from './targets.ts';
 
@@ -29,7 +29,7 @@ onEveryServer('client-side caching', (target) => {
     return client;
   };
 
-  scaledTest('a value is read once until it changes', async () => {
+  tieredTest('a value is read once until it changes', async () => {
     const [reader, writer] = [await connect(true), await connect(false)];
     const stats = () => reader.clientSideCache!.stats();
     const holds = (entries: number) =>
@@ -53,7 +53,7 @@ onEveryServer('client-side caching', (target) => {
     assert.deepEqual(await read(), [null, null, null, null]);
   });
 
-  scaledTest('a client reads a value again after changing it itself', async () => {
+  tieredTest('a client reads a value again after changing it itself', async () => {
     const client = await connect(true);
     for (let i = 0; i < OWN_WRITES; i++) {
       const key = `own:${i % 8}`;
@@ -70,7 +70,7 @@ onEveryServer('client-side caching', (target) => {
     }
   });
 
-  longTest('many clients read while many write', async () => {
+  laterTest('many clients read while many write', async () => {
     const readers = await Promise.all(Array.from({ length: 4 }, () => connect(true)));
     const writers = await Promise.all([0, 1].map((other) => connect(false, other)));
     let done = false;
@@ -91,7 +91,7 @@ onEveryServer('client-side caching', (target) => {
     });
   });
 
-  scaledTest('the connections of a pool share their cache', async () => {
+  tieredTest('the connections of a pool share their cache', async () => {
     const writer = await connect(false);
     const pool = createClientPool(
       { RESP: 3, socket: { host: target.host, port: target.port } },

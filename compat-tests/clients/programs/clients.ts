@@ -118,7 +118,7 @@ export const CLIENTS: readonly [string, (target: Target) => Promise<Client>][] =
   ['node-redis', overNodeRedis],
 ];
 
-/** The clients of a `scaledTest`: the named one in `npm test`, and all in `npm run test:long`, on its other servers. */
+/** The clients of a `tieredTest`: the named one in `npm test`, and all in `npm run test:long`, on its other servers. */
 export function clientCases(usual: 'ioredis 6' | 'ioredis 5' | 'node-redis'): (typeof CLIENTS)[number][] {
   return [
     ...new Set(

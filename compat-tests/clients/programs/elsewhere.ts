@@ -1,7 +1,7 @@
 // Common programs in Python, Ruby and PHP, with their own Redis clients.
 
 import assert from 'node:assert/strict';
-import { longTest, scaledTest } from '../../../src/sim/effort.ts';
+import { laterTest, tieredTest } from '../../../src/sim/effort.ts';
 import { Child } from '../../harness/child.ts';
 import type { Scope } from '../../harness/scope.ts';
 import { interpreter, needing, optionsFor, pythonWith, resultOf } from './interpreters.ts';
@@ -16,7 +16,7 @@ onEveryServer('programs in other languages', (target) => {
   /** A worker uses another node than its program, if there is one. */
   const startWorker = (scope: Scope, ...command: string[]) => new Child(scope, command, optionsFor(target.others[0]));
 
-  longTest(
+  laterTest(
     'Celery: tasks, chords, chains, retries',
     needing('the Python package celery', withCelery, async (python, t) => {
       startWorker(t, python, '-m', 'celery', '-A', 'celery_tasks', 'worker', '-P', 'threads', '-c', '4');
@@ -30,7 +30,7 @@ onEveryServer('programs in other languages', (target) => {
     }),
   );
 
-  longTest(
+  laterTest(
     'RQ: jobs, one that depends on another, and one that fails',
     needing('the Python package rq', withRq, async (python) => {
       assert.deepEqual(await resultOf(target, python, 'rq_jobs.py'), {
@@ -43,7 +43,7 @@ onEveryServer('programs in other languages', (target) => {
     }),
   );
 
-  longTest(
+  laterTest(
     'Sidekiq: jobs, and one that is tried again',
     needing('the Ruby gem sidekiq', withSidekiq, async (ruby, t) => {
       startWorker(t, ruby, '-S', 'sidekiq', '-r', './sidekiq_jobs.rb', '-c', '5');
@@ -51,7 +51,7 @@ onEveryServer('programs in other languages', (target) => {
     }),
   );
 
-  scaledTest(
+  tieredTest(
     "PHP's sessions, and phpredis",
     needing('php with phpredis', withPhpredis, async (php) => {
       assert.deepEqual(await resultOf(target, php, 'sessions.php'), { visits: 3, fields: 500, basket: { apple: 2 } });

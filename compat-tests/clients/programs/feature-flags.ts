@@ -1,7 +1,7 @@
 // Feature flags polled by many processes: MGET of the known ones, SCAN to learn of new ones.
 
 import assert from 'node:assert/strict';
-import { longTest } from '../../../src/sim/effort.ts';
+import { laterTest } from '../../../src/sim/effort.ts';
 import { CLIENTS, type Client } from './clients.ts';
 import { onEveryServer } from './targets.ts';
 
@@ -32,7 +32,7 @@ class Flags {
 
 onEveryServer('feature flags', (target) => {
   for (const [name, connect] of CLIENTS) {
-    longTest(`over ${name}`, async () => {
+    laterTest(`over ${name}`, async () => {
       const [admin, reader] = await Promise.all([connect(target), connect(target)]);
       try {
         const flags = new Flags(reader);

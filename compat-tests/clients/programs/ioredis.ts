@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { afterEach } from 'node:test';
-import { cases, scaled, scaledTest } from '../../../src/sim/effort.ts';
+import { cases, scaled, tieredTest } from '../../../src/sim/effort.ts';
 import { sleep } from '../../harness/waiting.ts';
 import { IOREDIS } from './clients.ts';
 import { onEveryServer } from './targets.ts';
@@ -25,7 +25,7 @@ onEveryServer('ioredis', (target) => {
       for (const redis of open.splice(0)) redis.disconnect();
     });
 
-    scaledTest(`${name}: replies of a pipeline are in order, errors included`, async () => {
+    tieredTest(`${name}: replies of a pipeline are in order, errors included`, async () => {
       const redis = connect();
       const pipeline = redis.pipeline();
       for (let i = 0; i < PIPELINED; i++) pipeline.set(`key:${i}`, i).incr(`key:${i}`);
@@ -44,7 +44,7 @@ onEveryServer('ioredis', (target) => {
       await redis.quit();
     });
 
-    scaledTest(`${name}: automatic pipelining`, async () => {
+    tieredTest(`${name}: automatic pipelining`, async () => {
       const redis = connect({ enableAutoPipelining: true });
       await Promise.all(Array.from({ length: BATCHED }, (_, i) => redis.set(`auto:${i}`, `v${i}`)));
       const values = await Promise.all(Array.from({ length: BATCHED }, (_, i) => redis.get(`auto:${i}`)));
@@ -54,7 +54,7 @@ onEveryServer('ioredis', (target) => {
       await redis.quit();
     });
 
-    scaledTest(`${name}: scanStream sees every key`, async () => {
+    tieredTest(`${name}: scanStream sees every key`, async () => {
       const redis = connect();
       await redis.mset(Object.fromEntries(Array.from({ length: SCANNED }, (_, i) => [`item:${i}`, i])));
       await redis.mset({ 'else:1': 1, 'else:2': 2 });
@@ -65,7 +65,7 @@ onEveryServer('ioredis', (target) => {
       await redis.quit();
     });
 
-    scaledTest(`${name}: keyPrefix`, async () => {
+    tieredTest(`${name}: keyPrefix`, async () => {
       const redis = connect({ keyPrefix: 'app:' });
       const plain = connect();
       await redis.mset('a', 1, 'b', 2);
@@ -77,7 +77,7 @@ onEveryServer('ioredis', (target) => {
       await Promise.all([redis.quit(), plain.quit()]);
     });
 
-    scaledTest(`${name}: buffers`, async () => {
+    tieredTest(`${name}: buffers`, async () => {
       const redis = connect();
       const key = Buffer.from([0, 1, 255]);
       const value = Buffer.from([255, 0, 13, 10, 1]);
@@ -92,7 +92,7 @@ onEveryServer('ioredis', (target) => {
       await redis.quit();
     });
 
-    scaledTest(`${name}: database, name and multiple arguments`, async () => {
+    tieredTest(`${name}: database, name and multiple arguments`, async () => {
       const redis = connect({ db: 5, connectionName: 'worker-1' });
       await redis.set('k', 'v', 'EX', 1000, 'NX');
       assert.equal(await redis.client('GETNAME'), 'worker-1');
@@ -105,7 +105,7 @@ onEveryServer('ioredis', (target) => {
       await Promise.all([redis.quit(), other.quit()]);
     });
 
-    scaledTest(`${name}: reconnects after CLIENT KILL`, async () => {
+    tieredTest(`${name}: reconnects after CLIENT KILL`, async () => {
       const redis = connect({ retryStrategy: () => 20, maxRetriesPerRequest: 5 });
       const killer = connect();
       await redis.set('k', 'v');
@@ -118,7 +118,7 @@ onEveryServer('ioredis', (target) => {
       await Promise.all([redis.quit(), killer.quit()]);
     });
 
-    scaledTest(`${name}: commands during a lost connection are sent later`, async () => {
+    tieredTest(`${name}: commands during a lost connection are sent later`, async () => {
       const redis = connect({ retryStrategy: () => 20 });
       await redis.ping();
       redis.stream.destroy();

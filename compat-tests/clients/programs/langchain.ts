@@ -8,7 +8,7 @@ import { ShallowRedisSaver } from '@langchain/langgraph-checkpoint-redis/shallow
 import { RedisStore } from '@langchain/langgraph-checkpoint-redis/store';
 import { FluentRedisVectorStore, Num, RedisVectorStore, type RedisVectorStoreConfig, Tag } from '@langchain/redis';
 import { createClient } from 'redis4';
-import { longTest } from '../../../src/sim/effort.ts';
+import { laterTest } from '../../../src/sim/effort.ts';
 import { onEveryShape, urlOf } from './targets.ts';
 
 const TOPICS = ['tea', 'rain', 'train'];
@@ -45,7 +45,7 @@ onEveryShape('LangGraph and LangChain', (target) => {
   }
 
   for (const Saver of [RedisSaver, ShallowRedisSaver])
-    longTest(`${Saver.name} lets a graph go on at another node`, async (t) => {
+    laterTest(`${Saver.name} lets a graph go on at another node`, async (t) => {
       const [one, other] = [await Saver.fromUrl(urlOf(target)), await Saver.fromUrl(urlOf(target.others[0]))];
       t.after(() => Promise.all([one.end(), other.end()]));
       // without its index a saver would quietly list keys
@@ -67,7 +67,7 @@ onEveryShape('LangGraph and LangChain', (target) => {
       assert.deepEqual(await steps({}), []);
     });
 
-  longTest('the store finds memories by name and by meaning', async (t) => {
+  laterTest('the store finds memories by name and by meaning', async (t) => {
     const store = await RedisStore.fromConnString(urlOf(target), { index: { dims: 3, embed: embeddings } });
     t.after(() => store.close());
     const ada = ['users', 'ada-1815'];
@@ -89,7 +89,7 @@ onEveryShape('LangGraph and LangChain', (target) => {
     assert.deepEqual([totalDocuments, vectorDocuments, indexInfo?.['numDocs']], [3, 3, 3]);
   });
 
-  longTest('the vector store finds the nearest texts', async (t) => {
+  laterTest('the vector store finds the nearest texts', async (t) => {
     const redisClient = await connect(t);
     const config = {
       redisClient,
@@ -111,7 +111,7 @@ onEveryShape('LangGraph and LangChain', (target) => {
     assert.deepEqual([await store.checkIndexExists(), await redisClient.keys('*')], [false, []]);
   });
 
-  longTest('the fluent vector store filters', async (t) => {
+  laterTest('the fluent vector store filters', async (t) => {
     const store = await FluentRedisVectorStore.fromDocuments(NOTES, embeddings, {
       redisClient: (await connect(t)) as unknown as RedisVectorStoreConfig['redisClient'],
       indexName: 'notes',

@@ -6,7 +6,7 @@ import { Redis } from 'ioredis';
 import Keyv from 'keyv';
 import { RateLimiterRedis } from 'rate-limiter-flexible';
 import Redlock from 'redlock';
-import { cases, scaled, scaledTest } from '../../../src/sim/effort.ts';
+import { cases, scaled, tieredTest } from '../../../src/sim/effort.ts';
 import { DEADLINE_MS, sleep } from '../../harness/waiting.ts';
 import { IOREDIS } from './clients.ts';
 import { onEveryServer } from './targets.ts';
@@ -19,7 +19,7 @@ const TTL_MS = 3_600_000;
 
 onEveryServer('locks and limits', (target) => {
   for (const [name, Client] of new Set(cases([IOREDIS[1]], IOREDIS))) {
-    scaledTest(`redlock over ${name}: one holder at a time, from any node`, async (t) => {
+    tieredTest(`redlock over ${name}: one holder at a time, from any node`, async (t) => {
       const ports = [target.port, ...target.others.map((x) => x.port)];
       const clients = Array.from(
         { length: WORKERS },
@@ -49,7 +49,7 @@ onEveryServer('locks and limits', (target) => {
     });
   }
 
-  scaledTest('rate-limiter-flexible keeps its limit', async () => {
+  tieredTest('rate-limiter-flexible keeps its limit', async () => {
     const clients = [target, ...target.others].map(({ host, port }) => new Redis({ host, port }));
     const limiters = clients.map(
       (storeClient) =>
@@ -64,7 +64,7 @@ onEveryServer('locks and limits', (target) => {
     for (const client of clients) client.disconnect();
   });
 
-  scaledTest('keyv stores, expires and clears values', async () => {
+  tieredTest('keyv stores, expires and clears values', async () => {
     const keyv = new Keyv({ store: new KeyvRedis(`redis://${target.host}:${target.port}`), namespace: 'cache' });
     await keyv.set('a', { n: 1 });
     await keyv.set('b', 'short', TTL_MS);

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { afterEach } from 'node:test';
 import { createClient } from 'redis';
-import { cases, longTest, scaledTest } from '../../../src/sim/effort.ts';
+import { cases, laterTest, tieredTest } from '../../../src/sim/effort.ts';
 import { onEveryServer } from './targets.ts';
 
 onEveryServer('node-redis', (target) => {
@@ -23,7 +23,7 @@ onEveryServer('node-redis', (target) => {
       return client;
     };
 
-    scaledTest(`RESP${protocol}: strings, counters, expiry`, async () => {
+    tieredTest(`RESP${protocol}: strings, counters, expiry`, async () => {
       const client = await connect();
       assert.equal(await client.set('k', 'v', { expiration: { type: 'EX', value: 1000 } }), 'OK');
       assert.equal(await client.set('k', 'w', { condition: 'NX' }), null);
@@ -41,7 +41,7 @@ onEveryServer('node-redis', (target) => {
       await client.close();
     });
 
-    longTest(`RESP${protocol}: a thousand commands at once`, async () => {
+    laterTest(`RESP${protocol}: a thousand commands at once`, async () => {
       const client = await connect();
       await Promise.all(Array.from({ length: 1000 }, (_, i) => client.set(`key:${i}`, String(i))));
       const values = await Promise.all(Array.from({ length: 1000 }, (_, i) => client.get(`key:${i}`)));
@@ -54,7 +54,7 @@ onEveryServer('node-redis', (target) => {
       await client.close();
     });
 
-    scaledTest(`RESP${protocol}: commands about the server`, async () => {
+    tieredTest(`RESP${protocol}: commands about the server`, async () => {
       const client = await connect();
       const config = await client.configGet('maxmemory-policy');
       assert.equal(config['maxmemory-policy'], 'noeviction');
@@ -68,7 +68,7 @@ onEveryServer('node-redis', (target) => {
       await client.close();
     });
 
-    scaledTest(`RESP${protocol}: reconnects after CLIENT KILL`, async () => {
+    tieredTest(`RESP${protocol}: reconnects after CLIENT KILL`, async () => {
       const client = await connect();
       const killer = await connect();
       await client.set('k', 'v');

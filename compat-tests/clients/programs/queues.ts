@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import BeeQueue from 'bee-queue';
 import { FlowProducer, type Job, Queue, QueueEvents, Worker } from 'bullmq';
-import { longTest, scaled, scaledTest } from '../../../src/sim/effort.ts';
+import { laterTest, scaled, tieredTest } from '../../../src/sim/effort.ts';
 import { eventually } from '../../harness/waiting.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
@@ -25,7 +25,7 @@ onEveryServer('queues', (target: Target) => {
     return { host, port, maxRetriesPerRequest: null };
   };
 
-  scaledTest('BullMQ: every job is done once, by one of several workers', async (t) => {
+  tieredTest('BullMQ: every job is done once, by one of several workers', async (t) => {
     const queue = closing(t, new Queue('mail', { connection: at(0) }));
     const done: string[] = [];
     const work = async (job: Job) => {
@@ -43,7 +43,7 @@ onEveryServer('queues', (target: Target) => {
     assert.equal(some.progress, 50);
   });
 
-  scaledTest('BullMQ: delays, priorities, retries and events', async (t) => {
+  tieredTest('BullMQ: delays, priorities, retries and events', async (t) => {
     const queue = closing(t, new Queue('later', { connection: at(0) }));
     const events = closing(t, new QueueEvents('later', { connection: at(1), lastEventId: '0-0' }));
     await events.waitUntilReady();
@@ -78,7 +78,7 @@ onEveryServer('queues', (target: Target) => {
     await eventually(() => assert.equal(heard.length, 4));
   });
 
-  longTest(
+  laterTest(
     'BullMQ: a flow waits for its children, a schedule repeats, and another worker takes over a stalled job',
     async (t) => {
       const flow = closing(t, new FlowProducer({ connection: at(0) }));
@@ -129,7 +129,7 @@ onEveryServer('queues', (target: Target) => {
     },
   );
 
-  longTest('bee-queue: jobs with replies, over several workers', async (t) => {
+  laterTest('bee-queue: jobs with replies, over several workers', async (t) => {
     const settings = (i: number) => ({ redis: { host: at(i).host, port: at(i).port }, activateDelayedJobs: true });
     const producer = closing(t, new BeeQueue('sums', { ...settings(0), isWorker: false }));
     const workers = [0, 1].map((i) => closing(t, new BeeQueue('sums', settings(i))));

@@ -1,7 +1,7 @@
 // A fixed-window rate limiter: INCR a counter, give it a TTL when it is new.
 
 import assert from 'node:assert/strict';
-import { scaledTest } from '../../../src/sim/effort.ts';
+import { tieredTest } from '../../../src/sim/effort.ts';
 import { sleep } from '../../harness/waiting.ts';
 import { type Client, clientCases } from './clients.ts';
 import { onEveryServer } from './targets.ts';
@@ -19,7 +19,7 @@ async function allowed(client: Client, who: string): Promise<boolean> {
 
 onEveryServer('rate limiter', (target) => {
   for (const [name, connect] of clientCases('ioredis 5')) {
-    scaledTest(`over ${name}`, async () => {
+    tieredTest(`over ${name}`, async () => {
       const clients = await Promise.all([connect(target), connect(target)]);
       try {
         const ask = (who: string) => Promise.all(Array.from({ length: 40 }, (_, i) => allowed(clients[i % 2], who)));

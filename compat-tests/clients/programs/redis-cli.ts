@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
-import { longTest, scaled, scaledTest } from '../../../src/sim/effort.ts';
+import { laterTest, scaled, tieredTest } from '../../../src/sim/effort.ts';
 import { needs } from '../../harness/programs.ts';
 import { DEADLINE_MS } from '../../harness/waiting.ts';
 import { onEveryServer, type Target } from './targets.ts';
@@ -45,7 +45,7 @@ onEveryServer('redis-cli', (target) => {
   const says = async (args: string[], stdout: string) =>
     assert.deepEqual(await cli(args), { code: 0, stdout, stderr: '' }, args.join(' '));
 
-  scaledTest('single commands', { skip: noCli }, async () => {
+  tieredTest('single commands', { skip: noCli }, async () => {
     await says(['SET', 'k', 'hello world'], 'OK\n');
     await says(['GET', 'k'], 'hello world\n');
     await says(['GET', 'missing'], '\n');
@@ -63,13 +63,13 @@ onEveryServer('redis-cli', (target) => {
     assert.notEqual(failing.code, 0);
   });
 
-  scaledTest('in RESP3', { skip: noCli }, async () => {
+  tieredTest('in RESP3', { skip: noCli }, async () => {
     await says(['-3', 'SET', 'k', 'v'], 'OK\n');
     await says(['-3', '--no-raw', 'GET', 'missing'], '(nil)\n');
     await says(['-3', '--no-raw', 'CONFIG', 'GET', 'timeout'], '1# "timeout" => "0"\n');
   });
 
-  scaledTest('commands and values from standard input', { skip: noCli }, async () => {
+  tieredTest('commands and values from standard input', { skip: noCli }, async () => {
     const outcome = await cli([], 'SET a 1\nINCR a\nGET a\nNOSUCH\n');
     const isRedis7 = (await cli(['INFO', 'server'])).stdout.includes('redis_version:7.');
     const error = `ERR unknown command 'NOSUCH'${isRedis7 ? ', with args beginning with: ' : ''}`;
@@ -79,7 +79,7 @@ onEveryServer('redis-cli', (target) => {
     await says(['GET', 'k'], 'from stdin\n');
   });
 
-  scaledTest('mass insertion', { skip: noCli }, async () => {
+  tieredTest('mass insertion', { skip: noCli }, async () => {
     let commands = '';
     for (let i = 0; i < INSERTED; i++) {
       const key = `mass:${i}`;
@@ -94,7 +94,7 @@ onEveryServer('redis-cli', (target) => {
     assert.match(inline.stdout + inline.stderr, /errors: 1, replies: 3/);
   });
 
-  longTest('--scan and --bigkeys', { skip: noCli }, async () => {
+  laterTest('--scan and --bigkeys', { skip: noCli }, async () => {
     const keys = Array.from({ length: 300 }, (_, i) => `scan:${i}`);
     await says(['MSET', ...keys.flatMap((key, i) => [key, 'x'.repeat(i)])], 'OK\n');
     await says(['SET', 'other', 'v'], 'OK\n');
@@ -109,7 +109,7 @@ onEveryServer('redis-cli', (target) => {
     assert.match(memory.stdout, /Biggest string found ['"]+scan:\d+['"]+ has \d+ bytes/);
   });
 
-  scaledTest('redis-benchmark', { skip: noBenchmark }, async () => {
+  tieredTest('redis-benchmark', { skip: noBenchmark }, async () => {
     const args = ['-t', 'set,get,incr,mset', '-P', '16', '-c', String(scaled(2, 50)), '-n', REQUESTS, '-q'];
     const outcome = await run('redis-benchmark', target, args);
     assert.equal(outcome.code, 0, outcome.stderr);
@@ -119,7 +119,7 @@ onEveryServer('redis-cli', (target) => {
     }
   });
 
-  longTest('redis-benchmark in RESP3, with random keys', { skip: noBenchmark }, async () => {
+  laterTest('redis-benchmark in RESP3, with random keys', { skip: noBenchmark }, async () => {
     const outcome = await run('redis-benchmark', target, [
       '-3',
       '-t',

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { createClient as createLatest } from 'redis';
 import { type RedisConnection, Repository, Schema, type Search } from 'redis-om';
 import { createClient } from 'redis4';
-import { cases, scaledTest } from '../../../src/sim/effort.ts';
+import { cases, tieredTest } from '../../../src/sim/effort.ts';
 import { onEveryShape, urlOf } from './targets.ts';
 
 const FIELDS = {
@@ -29,7 +29,7 @@ const BIKES = {
 
 onEveryShape('search with node-redis', (target) => {
   for (const RESP of [2, 3] as const)
-    scaledTest(`reads the replies of RESP${RESP}`, async (t) => {
+    tieredTest(`reads the replies of RESP${RESP}`, async (t) => {
       const client = await createLatest({ url: urlOf(target), RESP }).connect();
       t.after(() => client.close());
       await client.ft.create('bikes', { price: 'NUMERIC' });
@@ -41,7 +41,7 @@ onEveryShape('search with node-redis', (target) => {
     });
 
   for (const RESP of [2, 3] as const)
-    scaledTest(`aggregates, reads a cursor and gets scores in RESP${RESP}`, async (t) => {
+    tieredTest(`aggregates, reads a cursor and gets scores in RESP${RESP}`, async (t) => {
       const client = await createLatest({ url: urlOf(target), RESP }).connect();
       t.after(() => client.close());
       await client.ft.create('bikes', { maker: 'TAG', story: 'TEXT', price: 'NUMERIC' });
@@ -75,7 +75,7 @@ onEveryShape('search with node-redis', (target) => {
 
 onEveryShape('Redis OM', (target) => {
   for (const dataStructure of new Set(cases<'JSON' | 'HASH'>(['JSON'], ['JSON', 'HASH'])))
-    scaledTest(`saves and finds objects as ${dataStructure}`, async (t) => {
+    tieredTest(`saves and finds objects as ${dataStructure}`, async (t) => {
       const open = async (url: string) => {
         const client = await createClient({ url }).connect();
         t.after(() => client.quit());

@@ -7,7 +7,7 @@ import { RedisStore } from 'connect-redis';
 import express from 'express';
 import session from 'express-session';
 import { createClient } from 'redis';
-import { longTest, scaledTest } from '../../../src/sim/effort.ts';
+import { laterTest, tieredTest } from '../../../src/sim/effort.ts';
 import { DEADLINE_MS, sleep } from '../../harness/waiting.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
@@ -90,7 +90,7 @@ onEveryServer('sessions', (target) => {
     }
   }
 
-  scaledTest('logging in, counting visits, logging out', () =>
+  tieredTest('logging in, counting visits, logging out', () =>
     withApp(async (app) => {
       const browser = new Browser(app.url);
       assert.equal((await browser.send('GET', '/visit')).status, 401);
@@ -105,7 +105,7 @@ onEveryServer('sessions', (target) => {
     }),
   );
 
-  scaledTest('loading a page extends the session', () =>
+  tieredTest('loading a page extends the session', () =>
     withApp(async (app) => {
       const browser = new Browser(app.url);
       await browser.send('POST', '/login', { user: 'grace' });
@@ -119,7 +119,7 @@ onEveryServer('sessions', (target) => {
     }),
   );
 
-  scaledTest('an expired session is gone', () =>
+  tieredTest('an expired session is gone', () =>
     withApp(async (app) => {
       const browser = new Browser(app.url);
       await browser.send('POST', '/login', { user: 'alan' });
@@ -130,7 +130,7 @@ onEveryServer('sessions', (target) => {
     }),
   );
 
-  longTest('many browsers at once, over two application servers', () =>
+  laterTest('many browsers at once, over two application servers', () =>
     withApp((one) =>
       withApp(async (two) => {
         const visitors = Array.from({ length: 8 }, (_, i) => ({ name: `user-${i}`, browser: new Browser(one.url) }));

@@ -8,7 +8,7 @@ import { createAdapter } from '@socket.io/redis-adapter';
 import { Redis } from 'ioredis';
 import { Server } from 'socket.io';
 import { io, type Socket } from 'socket.io-client';
-import { scaledTest } from '../../../src/sim/effort.ts';
+import { tieredTest } from '../../../src/sim/effort.ts';
 import { arrival, DEADLINE_MS } from '../../harness/waiting.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
@@ -42,7 +42,7 @@ const heard = (browser: Socket, event: string) =>
   arrival(`the event ${event}`, new Promise<unknown>((resolve) => browser.once(event, resolve)));
 
 onEveryServer('socket.io', (target: Target) => {
-  scaledTest('two servers reach all browsers, a room, and each other', async () => {
+  tieredTest('two servers reach all browsers, a room, and each other', async () => {
     const sites = [await site(target, 'readers'), await site(target.others[0], 'writers')];
     const [here, there] = sites;
     try {

@@ -1,9 +1,10 @@
 /**
- * The servers on which the programs run. `npm test` uses embedded nodes. `npm run test:long` uses one and three
- * processes of Gramme, and a real Redis, which shows that the programs themselves are right.
+ * The servers on which the programs run. `npm test` uses embedded nodes. `npm run test:long` uses three
+ * processes of Gramme. The release tier has the other shapes, and a real Redis, which shows that the programs
+ * themselves are right.
  */
 import { beforeEach, describe } from 'node:test';
-import { cases } from '../../../src/sim/effort.ts';
+import { tiers } from '../../../src/sim/effort.ts';
 import type { TestNode } from '../../harness/node.ts';
 import { noRedis } from '../../harness/releases.ts';
 import { type Scope, shared } from '../../harness/scope.ts';
@@ -37,16 +38,16 @@ const programs: { name: string; servers: string[]; body: Body }[] = [];
 
 /**
  * Registers a program for each server. `body` defines its tests, and gets an address that is set before each test.
- * @param more further servers for `npm run test:long`
+ * @param more further servers for the release tier
  */
 export function onEveryServer(name: string, body: Body, more: string[] = []): void {
-  const servers = cases(['three embedded nodes'], ['gramme-server', 'three nodes', 'redis-server', ...more]);
+  const servers = tiers(['three embedded nodes'], ['three nodes'], ['gramme-server', 'redis-server', ...more]);
   programs.push({ name, servers, body });
 }
 
 /** Registers a program that needs JSON or search, which the Redis of the tests lacks. */
 export function onEveryShape(name: string, body: Body): void {
-  const servers = cases(['one embedded node'], ['three nodes', 'five embedded nodes', 'one of two sites']);
+  const servers = tiers(['one embedded node'], ['three nodes'], ['five embedded nodes', 'one of two sites']);
   programs.push({ name, servers, body });
 }
 

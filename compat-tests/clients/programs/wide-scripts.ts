@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { Redis } from 'ioredis';
-import { longTest } from '../../../src/sim/effort.ts';
+import { laterTest } from '../../../src/sim/effort.ts';
 import { Child } from '../../harness/child.ts';
 import { freshDirectory } from '../../harness/directories.ts';
 import { findProgram, needs } from '../../harness/programs.ts';
@@ -37,14 +37,14 @@ function startRspamd(scope: Scope, { host, port }: Target): Child {
 }
 
 function programs(target: Target): void {
-  longTest(
+  laterTest(
     'django-cacheops: a change drops all queries that depend on it',
     needing('the Python package django-cacheops', withCacheops, async (python) => {
       assert.deepEqual(await resultOf(target, python, 'cacheops_shop.py'), { cached: 100, left: 0, price: 2000 });
     }),
   );
 
-  longTest(
+  laterTest(
     'Rspamd: one cycle of expiry gives every insignificant token a TTL',
     { skip: needs('rspamd') },
     async (t) => {

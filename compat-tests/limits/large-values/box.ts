@@ -43,8 +43,6 @@ export interface Row {
   readonly name: string;
   /** A program that the row needs. */
   readonly program?: string;
-  /** True if the row's clients must read promptly. Other rows block the test's process for seconds. */
-  readonly runsAlone?: boolean;
   run(box: Box): Promise<void>;
 }
 

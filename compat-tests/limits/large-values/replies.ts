@@ -169,7 +169,6 @@ export const REPLIES: Row[] = [
   },
   {
     name: 'messages to a slow node, to many subscribers and to a monitor',
-    runsAlone: true,
     async run(box) {
       const cluster = await box.cluster(2);
       const publisher = await connect(cluster.node(0));

@@ -3,11 +3,12 @@
  * Tests changes of the secret on a simulated network: a link moves to a new connection without losing or reordering a
  * message, and a removed secret lets nobody in. `platform/net/tls.test.ts` tests changes of TLS on real sockets.
  */
+
 import assert from 'node:assert/strict';
 import { Turns } from '../../background/turns.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
 import { areLinked, BusNode, type BusNodeOptions, send } from '../../sim/bus-node.ts';
-import { scaledTest, seeds, test } from '../../sim/effort.ts';
+import { bulkSeeds, test, tieredTest } from '../../sim/effort.ts';
 import { CALM, type LinkFaults, SimNetwork } from '../../sim/world/network.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -63,8 +64,8 @@ function shortTurns({ time, random }: Scene): Turns {
   return Object.assign(new Turns(time, time), { mustYield: () => random.next() < 0.5 });
 }
 
-for (const seed of seeds(1, 6, 40))
-  scaledTest(`messages keep their order while both ends change their secrets again and again, seed ${seed}`, () =>
+for (const seed of bulkSeeds(1, 6, 40))
+  tieredTest(`messages keep their order while both ends change their secrets again and again, seed ${seed}`, () =>
     new Scene(seed, { delay: { kind: 'exponential', min: 0.2, mean: 2 }, loss: 0.003, breakage: 0 }).run(
       async (scene) => {
         const { random, time } = scene;

@@ -2,9 +2,10 @@
 /**
  * Tests that a group's log is read back from disk as it was last saved, and that obsolete records (steps) are deleted.
  */
+
 import assert from 'node:assert/strict';
 import { LOG_PART_BYTES, type LogStep } from '../../ports/engine.ts';
-import { scaledTest, seeds, test } from '../../sim/effort.ts';
+import { bulkSeeds, test, tieredTest } from '../../sim/effort.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { MemoryEngine } from '../../store/engine/memory-engine.ts';
 import { LogFile, type SavedLog } from './log-file.ts';
@@ -36,8 +37,8 @@ function nextSave(random: SeededRandom, { head, entries }: SavedLog): Save {
   return { head: { ...head, first, promised: head.promised + 1 }, start, entries: added };
 }
 
-scaledTest('random saves, failures and restarts of two groups give what a list in memory gives', async () => {
-  for (const seed of seeds(5, 80)) {
+tieredTest('random saves, failures and restarts of two groups give what a list in memory gives', async () => {
+  for (const seed of bulkSeeds(5, 80)) {
     const [random, engine] = [new SeededRandom(seed), new FailingEngine()];
     const logs: Record<string, SavedLog> = {};
     const files = { a: await open(engine, 'a'), b: await open(engine, 'b') };

@@ -3,9 +3,10 @@
  * Tests a group's consensus log without the rest of the server. Some tests inject random faults while a checker
  * verifies each step (`sim/world/voters.ts`), and the others script one situation each. All times are simulated.
  */
+
 import assert from 'node:assert/strict';
 import type { Break } from '../../base/planted-bugs.ts';
-import { cases, scaledTest, seeds, test } from '../../sim/effort.ts';
+import { bulkSeeds, cases, scaledTest, test, tieredTest } from '../../sim/effort.ts';
 import { planted } from '../../sim/world/planted.ts';
 import type { ModelVoter } from '../../sim/world/voter.ts';
 import { LARGE_BYTES, Voters } from '../../sim/world/voters.ts';
@@ -62,9 +63,9 @@ function group(size: number, spares = 0): Voters {
 // ---------------------------------------------------------------------- random faults
 
 for (const size of [1, 2, 3, 5])
-  scaledTest(`with ${size} voters no acknowledged write is lost under faults, and work goes on after them`, () => {
+  tieredTest(`with ${size} voters no acknowledged write is lost under faults, and work goes on after them`, () => {
     const sums = { histories: 0, ballots: 0, configurations: 0, emptied: 0, answered: 0 };
-    for (const seed of size < 3 ? seeds(8, 100, 5000) : seeds(8, 367, 20_000)) {
+    for (const seed of size < 3 ? bulkSeeds(8, 100, 5000) : bulkSeeds(8, 367, 20_000)) {
       let world!: Voters;
       assert.doesNotThrow(() => (world = history(seed, size)), `seed ${seed}`);
       sums.histories++;

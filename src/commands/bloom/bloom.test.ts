@@ -3,10 +3,11 @@
  * Tests how Bloom filters merge after a network partition, and how they handle hostile input.
  * `compat-tests/redis/bloom.test` compares their replies with those of Redis.
  */
+
 import assert from 'node:assert/strict';
 import { firstShape, ItemHashes, USUAL_SETTINGS } from '../../crdt/collections/bloom-shape.ts';
 import { hashHigh, hashLow, murmur64 } from '../../crdt/strings/murmur.ts';
-import { scaledTest, seeds, test } from '../../sim/effort.ts';
+import { bulkSeeds, test, tieredTest } from '../../sim/effort.ts';
 import { type Race, race, Side } from '../../sim/sides.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -97,8 +98,8 @@ test('an undone addition leaves the bits of others', async () => {
   assert.equal(a.run('DUMP k'), before);
 });
 
-for (const seed of seeds(1, 64))
-  scaledTest(`seed ${seed}: three sides miss no new item that no DEL has seen`, async () => {
+for (const seed of bulkSeeds(1, 64))
+  tieredTest(`seed ${seed}: three sides miss no new item that no DEL has seen`, async () => {
     const [time, random] = [new VirtualTime(), new SeededRandom(seed)];
     const sides = await Promise.all([1, 2, 3].map((n) => Side.open(n, time)));
     const seen = sides.map(() => new Set<string>());

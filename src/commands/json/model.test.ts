@@ -5,6 +5,7 @@
  * must converge.
  */
 // biome-ignore-all lint/suspicious/noExplicitAny: the model is any JSON
+
 import assert from 'node:assert/strict';
 import { listOf } from '../../crdt/core/item-counter.ts';
 import { DOCUMENT } from '../../crdt/core/kinds.ts';
@@ -13,7 +14,7 @@ import { orphansOf } from '../../crdt/documents/leftovers.ts';
 import { documentText } from '../../crdt/documents/print.ts';
 import { canonical } from '../../json/scanner.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
-import { runs, SEED, scaledTest, seeds } from '../../sim/effort.ts';
+import { bulkSeeds, runs, SEED, scaledTest, tieredTest } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -165,8 +166,8 @@ function play(side: Side, maker: Maker, mayUndo: boolean): void {
   assert.ok(shown(side) === text(model[0]), what);
 }
 
-scaledTest('one writer: each command does what it does to a plain document, and leaves no item behind', async () => {
-  for (const seed of seeds(1, 15, 400)) {
+tieredTest('one writer: each command does what it does to a plain document, and leaves no item behind', async () => {
+  for (const seed of bulkSeeds(1, 15, 400)) {
     const side = await Side.open(seed, new VirtualTime(), seed % 2 === 0);
     const maker = new Maker(seed);
     for (let i = 0; i < 300; i++) {
@@ -180,8 +181,8 @@ scaledTest('one writer: each command does what it does to a plain document, and 
   }
 });
 
-scaledTest('three sides: the same on each, and all end alike, with copies that are equal', async () => {
-  for (const seed of seeds(1, 14, 400)) {
+tieredTest('three sides: the same on each, and all end alike, with copies that are equal', async () => {
+  for (const seed of bulkSeeds(1, 14, 400)) {
     const time = new VirtualTime();
     const sides = await Promise.all([1, 2, 3].map((n) => Side.open(n, time)));
     const maker = new Maker(seed);
@@ -207,8 +208,8 @@ function variantOf(object: any, maker: Maker): any {
   return Object.fromEntries(Object.entries(object).map(([name, member]) => [name, vary(member)]));
 }
 
-scaledTest('documents that three sides have created with NX act as one, and merge in any order', async () => {
-  for (const seed of seeds(6, 60, 2000)) {
+tieredTest('documents that three sides have created with NX act as one, and merge in any order', async () => {
+  for (const seed of bulkSeeds(6, 60, 2000)) {
     const time = new VirtualTime();
     const sides = await Promise.all([1, 2, 3].map((n) => Side.open(n, time)));
     const maker = new Maker(seed);
@@ -254,8 +255,8 @@ scaledTest('documents that three sides have created with NX act as one, and merg
   }
 });
 
-scaledTest('no element is lost that any side has appended to a cart of its own', async () => {
-  for (const seed of seeds(2, 15, 2000)) {
+tieredTest('no element is lost that any side has appended to a cart of its own', async () => {
+  for (const seed of bulkSeeds(2, 15, 2000)) {
     const time = new VirtualTime();
     const sides = await Promise.all([1, 2, 3].map((n) => Side.open(n, time)));
     const maker = new Maker(seed);

@@ -1,9 +1,10 @@
 // @isolation simulated
 /** The steps of a search that can't be interrupted take time in proportion to their input, and queries take turns. */
+
 import assert from 'node:assert/strict';
 import { Allowance, Budget } from '../../base/budget.ts';
 import { NO_ROOM_FOR_QUERIES, ReplyError } from '../../base/errors.ts';
-import { longTest, test } from '../../sim/effort.ts';
+import { releaseTest, test } from '../../sim/effort.ts';
 import { parsePlan } from '../aggregation/plan.ts';
 import { Meter } from '../core/meter.ts';
 import { wordsOf } from '../core/words.ts';
@@ -69,7 +70,7 @@ function costOf(work: () => unknown): number {
   return (user + system) / 1000;
 }
 
-longTest('ten times the input takes far less than a hundred times the work', () => {
+releaseTest('ten times the input takes far less than a hundred times the work', () => {
   for (const [name, work] of Object.entries(CASES)) {
     // Other threads of the process count too, so the bound has some slack, and one good run of three is enough.
     const boundMs = 30 * costOf(() => work(20_000)) + 50;

@@ -1,10 +1,11 @@
 // @isolation simulated
 /** Whole runs: a seed is a history, real nodes pass, and faults that the settings don't cover are found. */
+
 import assert from 'node:assert/strict';
 import { checkConvergence } from '../checkers/convergence.ts';
 import { withShare } from '../clients/workload.ts';
 import { SimCluster } from '../cluster.ts';
-import { cases, longTest, scaledTest, seeds, test } from '../effort.ts';
+import { cases, laterTest, longTest, scaledTest, seeds, test, tiers } from '../effort.ts';
 import { FAULTS, type Fault, USUAL_FAULTS } from '../faults/nemesis.ts';
 import { Scene } from '../scene.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
@@ -242,9 +243,9 @@ const FRUITFUL: (Omit<RunOptions, 'seed' | 'seconds'> & { seconds?: number })[] 
   { faults: FAULTS, nodes: 5, workload: { bursts: 0.3, classes: withShare('m', 0.3) }, mixed: true },
 ];
 
-for (const options of FRUITFUL)
+for (const options of tiers([], FRUITFUL.slice(0, 2), FRUITFUL.slice(2)))
   for (const seed of seeds(0, 1, 10))
-    scaledTest(`seed ${seed}, ${options.nodes} nodes under ${options.faults.join(', ')}`, async () => {
+    laterTest(`seed ${seed}, ${options.nodes} nodes under ${options.faults.join(', ')}`, async () => {
       const result = await runSeed({ seconds: 8, ...options, seed });
       assert.ok(result.passed, explain(result));
     });

@@ -1,8 +1,9 @@
 // @isolation simulated
 /** Tests that huge values leave room for their copies, and that the clients go on meanwhile. */
+
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
-import { test } from '../../sim/effort.ts';
+import { longTest, test } from '../../sim/effort.ts';
 import { GroupScene } from '../../sim/scenes/group-scene.ts';
 
 const VALUE_BYTES = 1_100_000;
@@ -93,7 +94,7 @@ for (const nodes of [1, 3])
     });
   });
 
-test('every node reserves memory while it prepares a huge copy of small items, and then releases it', () => {
+longTest('every node reserves memory while it prepares a huge copy of small items, and then releases it', () => {
   const s = new GroupScene(3, { settings: [] });
   return s.play(async () => {
     const items = Array.from({ length: 20_000 }, (_, i) => String(i).padEnd(VALUE_BYTES / 20_000));
@@ -115,7 +116,7 @@ test('every node reserves memory while it prepares a huge copy of small items, a
   });
 });
 
-test('a replica that has missed huge copies applies one at a time, whichever nodes send them', (t) => {
+longTest('a replica that has missed huge copies applies one at a time, whichever nodes send them', (t) => {
   const s = new GroupScene(3, { settings: [] });
   return s.play(async () => {
     const [first, , late] = s.machines;

@@ -406,7 +406,7 @@ const IN_PARTS = {
   'key-part-plan-bytes': 16_384,
 };
 
-for (const seed of seeds(1, 4, 40))
+for (const seed of seeds(0, 5, 40))
   scaledTest(`replicas that are repaired in parts come to the same state (seed ${seed})`, () =>
     withLimits(IN_PARTS, async () => {
       const scene = new Scene(seed, 3);

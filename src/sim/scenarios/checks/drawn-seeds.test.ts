@@ -1,8 +1,9 @@
 // @isolation simulated
 /** Random runs whose seeds draw the cluster, the features, the faults and the limits, as `npm run sim` does. */
+
 import assert from 'node:assert/strict';
 import { problemsOf } from '../../checkers/verdict.ts';
-import { cases, longTest, scaled, scaledTest, seeds, test } from '../../effort.ts';
+import { cases, longTest, scaled, scaledTest, seeds } from '../../effort.ts';
 import { drawPlan, type Wishes } from '../../runs/plan.ts';
 import { runSeed } from '../../runs/run.ts';
 
@@ -12,7 +13,7 @@ async function play(seed: number, wishes: Wishes) {
   return (name: string) => verdicts.find(({ checker }) => checker === name)!.judged;
 }
 
-test('generated commands fit one order, in a group and in a healthy cluster', async () => {
+longTest('generated commands fit one order, in a group and in a healthy cluster', async () => {
   const judged = await play(1, { nodes: 3, faults: [], features: ['contests', 'group', 'chatter', 'stall', 'hangup'] });
   const commands = judged('one order of all commands');
   assert.ok(commands > 100, `${commands} commands were judged`);

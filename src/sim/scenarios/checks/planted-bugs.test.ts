@@ -13,7 +13,7 @@ import type { FamilyOp, Op } from '../../checkers/history.ts';
 import { checkIsolation } from '../../checkers/isolation.ts';
 import { problemsOf, type Verdict } from '../../checkers/verdict.ts';
 import type { ClusterOptions, Machine } from '../../cluster.ts';
-import { longTest, test } from '../../effort.ts';
+import { longTest, releaseTest, test } from '../../effort.ts';
 import { type RunOptions, runSeed } from '../../runs/run.ts';
 import { Scene } from '../../scene.ts';
 import { SLOW_DISK } from '../../world/disk.ts';
@@ -87,15 +87,15 @@ const sceneOfClocks: typeof scene = (options, key, play) => () => planted('trust
 // ---------------------------------------------------------------------- from seeds
 // they take a minute together, and only what changes the checkers or the simulator can break them
 
-longTest('a join that keeps only the latest version', () =>
+releaseTest('a join that keeps only the latest version', () =>
   findsAmong('joinsByTimestamp', ['siblings exact'], run({ nodes: 3, seconds: 2, faults: ['cut'] })),
 );
 
-longTest('contexts that one node shortens by itself', () =>
+releaseTest('contexts that one node shortens by itself', () =>
   findsAmong('compactsAlone', ['siblings exact'], run({ nodes: 3, seconds: 2, faults: ['cut', 'kill'] })),
 );
 
-longTest('a forwarded command that is sent again whatever has become of it', () =>
+releaseTest('a forwarded command that is sent again whatever has become of it', () =>
   findsAmong(
     'resendsBlindly',
     ['order when calm'],
@@ -128,7 +128,7 @@ longTest('a coordinator without tenure', () =>
   ),
 );
 
-longTest('a reply that goes out despite news', () =>
+releaseTest('a reply that goes out despite news', () =>
   findsAmong(
     'repliesDespiteNewerState',
     ['order when calm'],
@@ -177,11 +177,11 @@ longTest('a lender that goes on serving what it has lent', () =>
 /** Clients that tell of what they write. */
 const NEWS: Omit<RunOptions, 'seed'> = { nodes: 3, seconds: 0.5, faults: [], workload: { classes: { p: 95, r: 5 } } };
 
-longTest('a message that does not wait for what it tells of', () =>
+releaseTest('a message that does not wait for what it tells of', () =>
   findsAmong('overtakesWrites', ['heard, and there', 'messages'], run(NEWS)),
 );
 
-longTest('messages that go out wherever their commands have run', () =>
+releaseTest('messages that go out wherever their commands have run', () =>
   findsAmong('publishesWhereRun', ['messages'], run(NEWS)),
 );
 
@@ -517,7 +517,7 @@ const stray = (seed: number, alike: boolean, syncMs: number) =>
   });
 
 // The bug shows only if the power fails before the owner's next sync, and the time of that sync is chance.
-longTest('a stray copy is dropped before its owner has the key on disk', () =>
+releaseTest('a stray copy is dropped before its owner has the key on disk', () =>
   findsAmong('dropsUnsynced', ['nothing lost'], (seed) => stray(seed, false, 1500)(), 3),
 );
 
@@ -525,7 +525,7 @@ longTest('a stray copy stays until its owner has the key on disk, whatever the t
   assert.deepEqual(problemsOf(await stray(2, true, 4000)()), []),
 );
 
-longTest('rows that each node drops by its own clock', () =>
+releaseTest('rows that each node drops by its own clock', () =>
   findsAmong('dropsByOwnClock', ['nothing undead'], (seed) =>
     sceneOfClocks({ nodes: 3, seed }, 'e0', async (s, [first, second, third]) => {
       await s.ask(first, 'set', ['SET', 'e0', 'old']);

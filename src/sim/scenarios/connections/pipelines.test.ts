@@ -1,10 +1,11 @@
 // @isolation simulated
 /** Pipelines in a cluster: how many round trips they take, and that their commands and messages keep their order. */
+
 import assert from 'node:assert/strict';
 import { HANDOVER_MS } from '../../../cluster/readiness/handover.ts';
 import { Argv } from '../../../resp/argv.ts';
 import { type ClusterOptions, type Machine, mix, SimCluster } from '../../cluster.ts';
-import { cases, longTest, scaledTest, seeds, test } from '../../effort.ts';
+import { bulkSeeds, cases, longTest, scaledTest, test, tieredTest } from '../../effort.ts';
 import type { Outcome, Reply } from '../../world/client.ts';
 import { SeededRandom } from '../../world/random.ts';
 
@@ -144,8 +145,8 @@ const MIX = [
   ['MULTI', 'GET K', 'INCR L', 'EXEC'],
 ];
 
-for (const seed of seeds(1, 10, 60))
-  scaledTest(`a pipeline gives the replies and messages of its commands one by one (seed ${seed})`, () =>
+for (const seed of bulkSeeds(1, 10, 60))
+  tieredTest(`a pipeline gives the replies and messages of its commands one by one (seed ${seed})`, () =>
     play(
       { seed, nodes: [3, 3, 5][seed % 3], settings: [['cluster-coordinators', seed % 3 ? 'each' : 'one']] },
       async (cluster) => {

@@ -3,10 +3,11 @@
  * A coordinator that stalls in the middle of a forwarded command. Another node runs that command, and later ones.
  * When the first goes on, its run must not hide them.
  */
+
 import assert from 'node:assert/strict';
 import { msOfHlc } from '../../../causality/clock.ts';
 import { type Machine, SimCluster } from '../../cluster.ts';
-import { scaledTest, seeds } from '../../effort.ts';
+import { bulkSeeds, tieredTest } from '../../effort.ts';
 import { planted } from '../../world/planted.ts';
 
 const STILL_MS = 1000;
@@ -24,8 +25,8 @@ function stallInNextCommand(cluster: SimCluster, machine: Machine): void {
   };
 }
 
-for (const seed of seeds(1, 31))
-  scaledTest(`a run that is interrupted is not newer than what is written meanwhile (seed ${seed})`, async () => {
+for (const seed of bulkSeeds(1, 31))
+  tieredTest(`a run that is interrupted is not newer than what is written meanwhile (seed ${seed})`, async () => {
     const cluster = new SimCluster({ seed, nodes: 3, partitions: 1 });
     const { time, network } = cluster;
     const story = async () => {

@@ -3,10 +3,11 @@
  * A coordinator runs some pipelined commands and stalls before it has told anybody. Another node runs them, and
  * the first goes on at any moment of that. No client gets a wrong result.
  */
+
 import assert from 'node:assert/strict';
 import { slotOf } from '../../../ring/slots.ts';
 import { type Machine, mix, SimCluster } from '../../cluster.ts';
-import { longTest, scaledTest, seeds, test } from '../../effort.ts';
+import { bulkSeeds, longTest, test, tieredTest } from '../../effort.ts';
 import type { Outcome } from '../../world/client.ts';
 import { SeededRandom } from '../../world/random.ts';
 
@@ -60,8 +61,8 @@ function commandOf(line: string, key: string, n: number): string[] {
   return line.split(' ').map((word, i) => (i === 0 ? word : (words[word] ?? word.replace(/(?<![A-Z])N/, String(n)))));
 }
 
-for (const seed of seeds(0, 13, 100))
-  longTest(`a connection gets the replies that it would get in a calm cluster (seed ${seed})`, () =>
+for (const seed of bulkSeeds(0, 13, 100))
+  tieredTest(`a connection gets the replies that it would get in a calm cluster (seed ${seed})`, () =>
     play(seed, async (cluster, random, stall) => {
       const [first, ...others] = cluster.homes('k');
       const client = cluster.client();
@@ -89,8 +90,8 @@ for (const seed of seeds(0, 13, 100))
 
 const ELEMENTS = 1500;
 
-for (const seed of seeds(0, 6, 60))
-  longTest(`clients of all nodes get each number and each element once (seed ${seed})`, () =>
+for (const seed of bulkSeeds(0, 6, 60))
+  tieredTest(`clients of all nodes get each number and each element once (seed ${seed})`, () =>
     play(seed, async (cluster, random, stall) => {
       const { time, machines } = cluster;
       await cluster.ask(machines[0], ['RPUSH', 'list', ...upTo(ELEMENTS).map(String)]);
@@ -149,8 +150,8 @@ for (const slow of [0, 1])
       }),
   );
 
-for (const seed of seeds(1, 29, 120))
-  scaledTest(`a plain write that has run twice does not bring back a deleted key (seed ${seed})`, () =>
+for (const seed of bulkSeeds(1, 29, 120))
+  tieredTest(`a plain write that has run twice does not bring back a deleted key (seed ${seed})`, () =>
     play(seed, async (cluster) => {
       const { time } = cluster;
       const [first, ...others] = cluster.homes('k');

@@ -3,9 +3,10 @@
  * Nodes that stall for a moment, again and again, as those do that have just started or share a processor. They
  * suspect one another, so that several run commands on a key at once; and nobody is told what another has been told.
  */
+
 import assert from 'node:assert/strict';
 import { type Machine, mix, SimCluster } from '../../cluster.ts';
-import { scaledTest, seeds } from '../../effort.ts';
+import { bulkSeeds, tieredTest } from '../../effort.ts';
 import { SeededRandom } from '../../world/random.ts';
 
 /** Longest moment for which a node stalls, and goes on, in ms. */
@@ -15,8 +16,8 @@ const CLIENTS_PER_NODE = 5;
 const KEYS = 3;
 const ENOUGH_NUMBERS = 50;
 
-for (const seed of seeds(1, 8)) {
-  scaledTest(`each number is given once while nodes stutter (seed ${seed})`, async () => {
+for (const seed of bulkSeeds(1, 8)) {
+  tieredTest(`each number is given once while nodes stutter (seed ${seed})`, async () => {
     const cluster = new SimCluster({ seed, nodes: 3, partitions: 64 });
     const { time, machines, network } = cluster;
     const random = new SeededRandom(mix(seed, 9));

@@ -1,5 +1,6 @@
 // @isolation simulated
 /** A cache levels off in what `maxmemory` does not bound: its keys on the heap, and its filters of the keys on disk. */
+
 import assert from 'node:assert/strict';
 import { SimCluster } from '../../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../../effort.ts';
@@ -49,8 +50,9 @@ const ON_THE_HEAP: Record<string, (key: string) => (string | number)[]> = {
 };
 
 for (const [nodes, policy, kind] of cases<[number, string, string]>(
-  [[1, 'allkeys-lru', 'large hashes']],
+  [],
   [
+    [1, 'allkeys-lru', 'large hashes'],
     [3, 'allkeys-lru', 'large hashes'],
     [1, 'volatile-lru', 'large lists'],
     [3, 'allkeys-lfu', 'hashes with TTLs of fields'],

@@ -1,10 +1,11 @@
 // @isolation simulated
 /** Sliding sessions in whole clusters: a key lives until its last acknowledged deadline, with its contents. */
+
 import assert from 'node:assert/strict';
 import { LARGE_BYTES } from '../../../crdt/core/recent-events.ts';
 import { checkConvergence } from '../../checkers/convergence.ts';
 import type { Machine } from '../../cluster.ts';
-import { longTest, seeds, test } from '../../effort.ts';
+import { bulkSeeds, longTest, test, tieredTest } from '../../effort.ts';
 import { Scene } from '../../scene.ts';
 import { SeededRandom } from '../../world/random.ts';
 
@@ -230,9 +231,9 @@ for (const [bytes, areBack] of [
     });
   });
 
-for (const seed of seeds(0, 6, 100)) {
+for (const seed of bulkSeeds(0, 6, 100)) {
   const nodes = seed % 2 === 0 ? 5 : 3;
-  longTest(`sliding sessions on ${nodes} nodes under cuts, dead links and kills, seed ${seed}`, async () => {
+  tieredTest(`sliding sessions on ${nodes} nodes under cuts, dead links and kills, seed ${seed}`, async () => {
     const s = new Scene({ seed, nodes, appendfsync: 'always' });
     const random = new SeededRandom(seed);
     const all = sessions(3);

@@ -1,10 +1,11 @@
 // @isolation simulated
 /** Peers wait for a node that is busy, up to a limit, and notice as quickly as ever when it falls silent. */
+
 import assert from 'node:assert/strict';
 import { BUSY_MARGIN_MS, SCRIPT_OVERRUN_MS } from '../../../base/limits.ts';
 import { problemsOf } from '../../checkers/verdict.ts';
 import type { ClusterOptions, Machine } from '../../cluster.ts';
-import { longTest, scaledTest, seeds, test } from '../../effort.ts';
+import { longTest, seeds, test } from '../../effort.ts';
 import { runSeed } from '../../runs/run.ts';
 import { Scene } from '../../scene.ts';
 import { planted } from '../../world/planted.ts';
@@ -241,8 +242,8 @@ test('errors that replace a reply, or refuse a command at once, are counted in I
   });
 });
 
-scaledTest('random runs with busy nodes keep the order of operations', async () => {
-  for (const seed of seeds(1, 2)) {
+longTest('random runs with busy nodes keep the order of operations', async () => {
+  for (const seed of seeds(0, 3)) {
     const result = await runSeed({
       seed,
       nodes: seed % 2 === 1 ? 3 : 5,

@@ -1,9 +1,10 @@
 // @isolation simulated
 /** Both sides of a network partition commit a layout. When it heals, no read misses a key that is older than the cut. */
+
 import assert from 'node:assert/strict';
 import { whyNotWritable } from '../../../services/writability.ts';
 import type { Machine } from '../../cluster.ts';
-import { longTest, test } from '../../effort.ts';
+import { longTest } from '../../effort.ts';
 import { Scene } from '../../scene.ts';
 
 const KEYS = Array.from({ length: 64 }, (_, i) => `k${i}`);
@@ -76,7 +77,7 @@ class Rivals extends Scene {
 // replica may be fetching its partitions, or may not know the winning layout yet.
 for (const losers of [2, 3])
   for (const seed of losers === 2 ? [1, 2] : [1, 2, 5, 11, 13, 53])
-    (losers === 3 && seed === 1 ? test : longTest)(`${losers} members get their partitions back, seed ${seed}`, () => {
+    longTest(`${losers} members get their partitions back, seed ${seed}`, () => {
       const s = new Rivals({ seed, nodes: 5, partitions: 32 });
       return s.cluster.play(async () => {
         await s.diverge(losers);

@@ -1,5 +1,6 @@
 // @isolation simulated
 /** A repair that meets a large write on its way must not send the same data again, which could exhaust the memory. */
+
 import assert from 'node:assert/strict';
 import { checkConvergence } from '../../checkers/convergence.ts';
 import { SimCluster } from '../../cluster.ts';
@@ -14,8 +15,9 @@ const SOURCE = '{k}source';
 const SLOW = { ...CALM, bytesPerSecond: 10_000_000 };
 
 const WRITES = cases(
-  [['RENAME', SOURCE, KEY]],
+  [],
   [
+    ['RENAME', SOURCE, KEY],
     ['COPY', SOURCE, KEY],
     ['SORT', SOURCE, 'ALPHA', 'STORE', KEY],
     ['SET', KEY, ITEMS.join('')],

@@ -3,6 +3,7 @@
  * The matrix of races (`sim/checkers/race-matrix`): on stores alone, across a cut within a cluster, and between sites.
  * The judge is a single node, which the compatibility suite holds against Redis.
  */
+
 import assert from 'node:assert/strict';
 import { isDeepStrictEqual } from 'node:util';
 import { COMMANDS } from '../../../commands/index.ts';
@@ -10,7 +11,7 @@ import { fingerprint } from '../../checkers/fingerprint.ts';
 import { allPairs, KEY_KINDS, type RaceCase, STARTS, WITHOUT_EXAMPLES, writesOf } from '../../checkers/race-matrix.ts';
 import { type Facts, wrongFacts } from '../../checkers/races.ts';
 import { SimCluster } from '../../cluster.ts';
-import { effort, longTest, SEED, scaled, scaledTest, test } from '../../effort.ts';
+import { effort, longTest, SEED, test, tieredTest, tiers } from '../../effort.ts';
 import { Side } from '../../sides.ts';
 import { SiteScene } from '../../site-scene.ts';
 import { SeededRandom } from '../../world/random.ts';
@@ -247,9 +248,8 @@ test('every command that writes a key is in the matrix, or has a reason not to b
   );
 });
 
-scaledTest('pairs of writes', async () =>
-  play(await stores(), sample(allPairs(), scaled(200, Number.POSITIVE_INFINITY))),
-);
+for (const count of tiers([200], [2000], [Number.POSITIVE_INFINITY]))
+  tieredTest('pairs of writes', async () => play(await stores(), sample(allPairs(), count)));
 
 longTest('three writers', async () => play(await stores(), triples(effort(1100, 20_000))));
 

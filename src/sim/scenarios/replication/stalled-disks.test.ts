@@ -1,5 +1,6 @@
 // @isolation simulated
 /** What the writes of other nodes do to a node whose disk has stalled or is full. */
+
 import assert from 'node:assert/strict';
 import { cases, scaledTest, test } from '../../effort.ts';
 import { GroupScene } from '../../scenes/group-scene.ts';
@@ -14,7 +15,7 @@ const PATHS = {
   "a group's entries": (s: GroupScene) => ({ sick: s.roles()[1], entry: s.roles()[0], prefix: 'balance:' }),
 };
 
-for (const part of cases<DiskPart>(['rows'], ['journal']))
+for (const part of cases<DiskPart>([], ['rows', 'journal']))
   for (const [name, choose] of Object.entries(PATHS))
     scaledTest(`${name} do not fill a node while its disk stalls (${part})`, () => {
       const s = new GroupScene(3);

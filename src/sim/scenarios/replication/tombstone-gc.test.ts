@@ -1,5 +1,6 @@
 // @isolation simulated
 /** Deleted keys leave nothing behind in a cluster: whatever their type, however busy it is, and from disk too. */
+
 import assert from 'node:assert/strict';
 import { REAP_AGE_MS } from '../../../cluster/repair/deps.ts';
 import { cases, longTest, scaledTest, seeds, test } from '../../effort.ts';
@@ -140,7 +141,13 @@ for (const seed of seeds(0, 4, 20))
     });
   });
 
-for (const [nodes, partitions, count] of cases([[3, 1, 600]], [[5, 4, 3000]]))
+for (const [nodes, partitions, count] of cases(
+  [],
+  [
+    [3, 1, 600],
+    [5, 4, 3000],
+  ],
+))
   scaledTest(
     `a full cache of ${nodes} nodes collects tombstones that are on disk, while writes wait for it`,
     async () => {

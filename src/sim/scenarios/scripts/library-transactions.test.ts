@@ -1,5 +1,6 @@
 // @isolation simulated
 /** A transaction that writes keys and loads a library does both or neither, whatever fails. */
+
 import assert from 'node:assert/strict';
 import type { Machine } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
@@ -71,7 +72,7 @@ async function transactDuring(scene: GroupScene, prefix: string, fault: Fault, r
 for (const [place, nodes, prefix] of PLACES)
   for (const [name, fault] of Object.entries(FAULTS)) {
     if (nodes === 1 && !name.includes('all nodes')) continue;
-    const isShort = name === 'a kill of all nodes' && nodes < 5;
+    const isShort = name === 'a kill of all nodes' && nodes === 1;
     (isShort ? test : longTest)(
       `a transaction keeps its writes together with its library through ${name}, on ${place}`,
       () => {

@@ -1,8 +1,9 @@
 // @isolation simulated
 /** EXEC fails if a watched key has existed since WATCH, even if the key is missing both then and now. */
+
 import assert from 'node:assert/strict';
 import type { Machine } from '../../cluster.ts';
-import { longTest, test } from '../../effort.ts';
+import { laterTest, longTest, test, tiers } from '../../effort.ts';
 import { GROUPS, GroupScene } from '../../scenes/group-scene.ts';
 
 /** After this many ms, every tombstone of a scene has been collected. */
@@ -199,8 +200,11 @@ function nameOf({ nodes, client, isGroup, isLeased, fault }: Place): string {
 for (const place of [ALONE, FORWARDED])
   test(`WATCH notices a key that comes and goes, ${nameOf(place)}`, () => check(place, false));
 
-for (const place of PLACES)
-  longTest(`WATCH notices every missing key's past, ${nameOf(place)}`, () => check(place, true));
+const isRare = ({ nodes, fault }: Place) => nodes === 5 || fault === 'restarts';
+const COMMON = PLACES.filter((place) => !isRare(place));
+
+for (const place of tiers([], COMMON, PLACES.filter(isRare)))
+  laterTest(`WATCH notices every missing key's past, ${nameOf(place)}`, () => check(place, true));
 
 for (const place of [ALONE, FORWARDED])
   longTest(`a flood of watched keys takes limited memory and breaks no other WATCH, ${nameOf(place)}`, () => {

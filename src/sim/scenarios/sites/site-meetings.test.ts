@@ -1,8 +1,9 @@
 // @isolation simulated
 /** Linking sites destroys nothing: a first meeting that could is refused, and says why. */
+
 import assert from 'node:assert/strict';
 import type { SimCluster } from '../../cluster.ts';
-import { cases, scaledTest, seeds, test } from '../../effort.ts';
+import { bulkSeeds, cases, scaledTest, test, tieredTest } from '../../effort.ts';
 import { SiteScene } from '../../site-scene.ts';
 
 const library = (n: number) => `#!lua name=lib\nredis.register_function('f', function() return ${n} end)`;
@@ -224,8 +225,8 @@ test('a server that has run without any cluster directive leaves its flushes beh
   });
 });
 
-scaledTest('three new sites that start at one moment are linked, whom each of them consents to first', async () => {
-  for (const seed of seeds(2, 58)) {
+tieredTest('three new sites that start at one moment are linked, whom each of them consents to first', async () => {
+  for (const seed of bulkSeeds(2, 58)) {
     const s = new SiteScene({ seed, sizes: [1, 1, 1] });
     await s.play(() => s.startAll());
   }

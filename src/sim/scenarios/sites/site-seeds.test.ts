@@ -1,10 +1,11 @@
 // @isolation simulated
 /** Several sites under random faults. */
+
 import assert from 'node:assert/strict';
 import { op } from '../../checkers/history.ts';
 import { checkConfirmed, checkInStep, checkLocal, checkStored } from '../../checkers/sites.ts';
 import { problemsOf } from '../../checkers/verdict.ts';
-import { longTest, seeds, test } from '../../effort.ts';
+import { longTest, releaseTest, seeds, test } from '../../effort.ts';
 import { FAULTS, type Fault, SITE_FAULTS } from '../../faults/nemesis.ts';
 import { runSeed } from '../../runs/run.ts';
 
@@ -19,11 +20,15 @@ const SPARSE = {
 };
 
 function holds(seed: number, nodes: number[], seconds: number, faults: readonly Fault[], judges: string[]): void {
-  longTest(`sites of ${nodes.join('+')} nodes, seed ${seed}, ${faults.length} kinds of faults`, async () => {
-    const { verdicts } = await runSeed({ seed, nodes, seconds, faults, workload: SPARSE });
-    assert.deepEqual(problemsOf(verdicts).slice(0, 3), []);
-    for (const name of judges) assert.ok(verdicts.find((v) => v.checker === name)!.judged > 0, name);
-  });
+  // The large sites under all faults take the longest.
+  (seconds < 40 ? longTest : releaseTest)(
+    `sites of ${nodes.join('+')} nodes, seed ${seed}, ${faults.length} kinds of faults`,
+    async () => {
+      const { verdicts } = await runSeed({ seed, nodes, seconds, faults, workload: SPARSE });
+      assert.deepEqual(problemsOf(verdicts).slice(0, 3), []);
+      for (const name of judges) assert.ok(verdicts.find((v) => v.checker === name)!.judged > 0, name);
+    },
+  );
 }
 
 for (const seed of seeds(0, 2, 8))
