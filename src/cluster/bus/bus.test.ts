@@ -4,7 +4,7 @@
  * and unauthenticated connections are kept out. `bus-sockets.test.ts` has the tests that need real sockets.
  */
 import assert from 'node:assert/strict';
-import { test as define, mock } from 'node:test';
+import { test as define } from 'node:test';
 import { Turns } from '../../background/turns.ts';
 import { KIND_HELLO } from '../../base/bus-hello.ts';
 import { TruncatedError } from '../../base/bytes.ts';
@@ -128,14 +128,19 @@ class MeteredTransport implements Transport {
 
   /** Counts the allocations of `work`. It is synchronous, so nothing else in the process allocates meanwhile. */
   private meter(work: () => void): void {
-    const spies = (['alloc', 'allocUnsafe', 'allocUnsafeSlow'] as const).map((name) => mock.method(Buffer, name).mock);
+    const { alloc, allocUnsafe, allocUnsafeSlow } = Buffer;
+    const originals = { alloc, allocUnsafe, allocUnsafeSlow };
+    for (const [name, allocate] of Object.entries(originals)) {
+      const counting = (bytes: number, ...rest: []) => {
+        this.bytes += bytes;
+        return allocate(bytes, ...rest);
+      };
+      Object.assign(Buffer, { [name]: counting });
+    }
     try {
       work();
     } finally {
-      for (const spy of spies) {
-        for (const call of spy.calls) this.bytes += call.arguments[0];
-        spy.restore();
-      }
+      Object.assign(Buffer, originals);
     }
   }
 }
