@@ -1,7 +1,8 @@
 // @isolation shared
 /** What Redis 8 has brought, where three nodes could make a difference: bounds, events, and the rights of a waiter. */
+
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { longTest, test } from '../../src/sim/effort.ts';
 import { sharedNodes } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
 
@@ -10,7 +11,7 @@ const threeNodes = sharedNodes({
   directives: { 'notify-keyspace-events': 'EShoc', 'linearizable-keys': ['limits', 'strict:'] },
 });
 
-test('pipelines at all nodes get exactly what the bound of INCREX allows', async () => {
+longTest('pipelines at all nodes get exactly what the bound of INCREX allows', async () => {
   const { nodes } = await threeNodes();
   const clients = await Promise.all(nodes.map((node) => node.connect()));
   for (const key of ['limit', 'strict:limit']) {

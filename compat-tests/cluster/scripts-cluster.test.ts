@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import type { Redis } from 'ioredis';
-import { SEED, scaled, scaledTest, test } from '../../src/sim/effort.ts';
+import { longTest, SEED, scaled, scaledTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
 import { sharedNodes } from '../harness/start.ts';
@@ -148,7 +148,7 @@ test('a script is known at all nodes until SCRIPT FLUSH', async () => {
   for (const m of nodes) await assert.rejects(m.call('EVALSHA', sha, '1', 'known'), /NOSCRIPT/);
 });
 
-test('functions are known at all nodes, also at one that was away', async () => {
+longTest('functions are known at all nodes, also at one that was away', async () => {
   const { cluster, nodes } = await started();
   const code = (by: number) =>
     `#!lua name=lib\nredis.register_function('add', function(keys) return redis.call('INCRBY', keys[1], ${by}) end)`;

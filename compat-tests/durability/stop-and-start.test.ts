@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { cases, longTest, SEED, scaled, scaledTest, test } from '../../src/sim/effort.ts';
+import { cases, longTest, SEED, scaled, scaledTest } from '../../src/sim/effort.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { info, sendAll } from '../harness/pipeline.ts';
 import { Prng } from '../harness/prng.ts';
@@ -33,7 +33,7 @@ for (const appendfsync of cases(['everysec'], ['always', 'no'])) {
   );
 }
 
-test('a second server on the same directory gets an error that names the first, which continues', async (t) => {
+longTest('a second server on the same directory gets an error that names the first, which continues', async (t) => {
   const directory = temporaryDirectory(t);
   const first = await embedOn(t, directory);
   assert.equal(await first.call('SET', 'k', 'v'), 'OK');

@@ -9,18 +9,19 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { effort, longTest, test } from '../../src/sim/effort.ts';
+import { effort, longTest } from '../../src/sim/effort.ts';
 import { sharedNodes, startNodes } from '../harness/start.ts';
 import { assertRound, NOTHING_LOST } from './round-test.ts';
 
 const threeNodes = sharedNodes({ count: 3, mode: 'process' });
 
-test(`three nodes, killed, paused and cut apart: ${NOTHING_LOST}`, async (t) =>
+longTest(`three nodes, killed, paused and cut apart: ${NOTHING_LOST}`, async (t) =>
   assertRound(t, await threeNodes(), {
     faults: ['kill', 'isolate', 'pause', 'half-cut'],
     restMs: 300,
     longestMs: 700,
-  }));
+  }),
+);
 
 longTest(`three nodes, cut apart: ${NOTHING_LOST}`, async (t) => {
   const cluster = await startNodes(t, { count: 3, mode: 'process' });

@@ -3,10 +3,11 @@
 
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
-import { type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import { Redis, type RedisOptions } from 'ioredis';
 import { configOf, logOf } from '../../src/embed/directives.ts';
 import type { Directives } from '../../src/index.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
 import { Certificates, noOpenssl } from '../harness/certificates.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
@@ -135,7 +136,7 @@ test('clients are counted, and chosen by filters', async (t) => {
   assert.equal(await send('CLIENT KILL NAME worker'), 1);
 });
 
-test('a certificate logs its user in, and renewed ones are read by themselves', { skip: noOpenssl }, async (t) => {
+longTest('a certificate logs its user in, and renewed ones are read by themselves', { skip: noOpenssl }, async (t) => {
   const certificates = new Certificates(temporaryDirectory(t));
   for (const name of ['node', 'app', 'stranger']) certificates.make(name);
   const file = (name: string) => certificates.file(name);

@@ -232,7 +232,7 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
     },
   );
 
-  test('the expiry of several keys is no transaction across groups', async (t) => {
+  longTest('the expiry of several keys is no transaction across groups', async (t) => {
     const { redis, tool } = await startFollowing(t, [], 'PING', { 'linearizable-keys': 'locks lock:' });
     await say(redis, 'DEBUG SET-ACTIVE-EXPIRE 0; SET lock:a 1 PX 20; SET cache:a 1 PX 20');
     await sleep(30);

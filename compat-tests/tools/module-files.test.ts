@@ -57,7 +57,7 @@ const contents = ({ ask }: Node) =>
     ...['doc', 'scalar', 'filter', 'sparse'].flatMap((key) => [ask(`DUMP ${key}`), ask(`PEXPIRETIME ${key}`)]),
   ]);
 
-test('export, import, takeover, backup, restore and recover', async (t) => {
+longTest('export, import, takeover, backup, restore and recover', async (t) => {
   const [dir, exported, backup] = [freshDirectory(), freshDirectory(), join(freshDirectory(), 'backup')];
   const [from, to] = [await node(t, onDisk(dir)), await node(t)];
   await fill(from);

@@ -176,32 +176,35 @@ longTest('collections are printed item by item in a readable form', async (t) =>
   assert.match(told.said, /7 keys with 0 siblings and 2515 items/);
 });
 
-test('an empty stream comes back with its groups and its last id, and those of other streams are listed', async (t) => {
-  const directory = freshDirectory();
-  const [old, target] = await Promise.all([startNode(t, { directives: onDisk(directory) }), startNode(t)]);
-  await say(
-    old,
-    `XADD empty 5-1 f v; XGROUP CREATE empty g 0; XREADGROUP GROUP g c STREAMS empty >; XDEL empty 5-1
+longTest(
+  'an empty stream comes back with its groups and its last id, and those of other streams are listed',
+  async (t) => {
+    const directory = freshDirectory();
+    const [old, target] = await Promise.all([startNode(t, { directives: onDisk(directory) }), startNode(t)]);
+    await say(
+      old,
+      `XADD empty 5-1 f v; XGROUP CREATE empty g 0; XREADGROUP GROUP g c STREAMS empty >; XDEL empty 5-1
     XGROUP CREATE bare g 0 MKSTREAM; XGROUP DESTROY bare g
     XADD full 1-1 f v; XADD full 2-1 f v; XDEL full 2-1; XGROUP CREATE full g 1-1`,
-  );
-  await old.terminate();
-  const options = [directory, '--to', `127.0.0.1:${target.port}`, '--yes', '--include-deleted'];
-  const told = await recover(...options);
-  assert.equal(told.code, 0, told.said);
-  assert.deepEqual(itemsOf(told, 'empty'), [{ lastId: '5-1', groups: ['g', '5-1'], cluster: 'no trace' }]);
-  assert.deepEqual(itemsOf(told, 'full')[1], { lastId: '2-1', groups: ['g', '1-1'], cluster: 'by hand' });
-  assert.equal(await target.call('EXISTS', 'empty', 'bare', 'full'), 3);
-  assert.equal(((await target.call('XPENDING', 'empty', 'g')) as unknown[])[0], 1);
-  await assert.rejects(target.call('XADD', 'empty', '5-1', 'f', 'v'), /equal or smaller/);
-  await say(target, 'XGROUP CREATE full g $');
-  assert.deepEqual(
-    (await recover(...options)).lines.map(({ key }) => key),
-    ['full'],
-  );
-  await say(target, 'XSETID full 2-1');
-  assert.deepEqual((await recover(...options)).lines, []);
-});
+    );
+    await old.terminate();
+    const options = [directory, '--to', `127.0.0.1:${target.port}`, '--yes', '--include-deleted'];
+    const told = await recover(...options);
+    assert.equal(told.code, 0, told.said);
+    assert.deepEqual(itemsOf(told, 'empty'), [{ lastId: '5-1', groups: ['g', '5-1'], cluster: 'no trace' }]);
+    assert.deepEqual(itemsOf(told, 'full')[1], { lastId: '2-1', groups: ['g', '1-1'], cluster: 'by hand' });
+    assert.equal(await target.call('EXISTS', 'empty', 'bare', 'full'), 3);
+    assert.equal(((await target.call('XPENDING', 'empty', 'g')) as unknown[])[0], 1);
+    await assert.rejects(target.call('XADD', 'empty', '5-1', 'f', 'v'), /equal or smaller/);
+    await say(target, 'XGROUP CREATE full g $');
+    assert.deepEqual(
+      (await recover(...options)).lines.map(({ key }) => key),
+      ['full'],
+    );
+    await say(target, 'XSETID full 2-1');
+    assert.deepEqual((await recover(...options)).lines, []);
+  },
+);
 
 /** Returns the directory of a stopped server with one long string. */
 async function directoryWithLongValue(scope: Scope): Promise<string> {
@@ -248,7 +251,7 @@ longTest('^C removes the copy of the directory', async (t) => {
   assert.deepEqual([code, readdirSync(work)], [130, []]);
 });
 
-test('damage is reported and the rest is read; wrong use has its own exit code', async (t) => {
+longTest('damage is reported and the rest is read; wrong use has its own exit code', async (t) => {
   const directory = freshDirectory();
   const server = await startNode(t, { directives: { ...onDisk(directory), 'enable-debug-command': true } });
   const redis = await server.connect();

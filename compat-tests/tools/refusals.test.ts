@@ -1,5 +1,6 @@
 // @isolation shared
 /** The tool acts on the node and the database that were named, and reports no success for work that it has not done. */
+
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
@@ -52,7 +53,7 @@ longTest('a closed pipe does not turn a difference into a success', async (t) =>
   assert.ok(code === 1 || code === 141, `exit code ${code}`);
 });
 
-test('repair names the members that it has skipped, and leave says when the node may stop', async (t) => {
+longTest('repair names the members that it has skipped, and leave says when the node may stop', async (t) => {
   const cluster = await startNodes(t, { count: 2, directives: { 'cluster-partitions': 16 } });
   const [one, other] = cluster.nodes;
   cluster.running.cut([0], [1]);

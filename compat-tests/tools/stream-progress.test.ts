@@ -55,7 +55,7 @@ async function withLateEntries(scope: Scope, mode: 'embedded' | 'process' = 'emb
   return cluster;
 }
 
-test('late entries stay late between Grammes, and an export names their groups', async (t) => {
+longTest('late entries stay late between Grammes, and an export names their groups', async (t) => {
   const [{ nodes }, target] = await Promise.all([withLateEntries(t), startNode(t)]);
   const [a, b] = nodes;
   await a.call('RESTORE', 'copy', 0, await dumpOf(b, 'k'));

@@ -1,5 +1,6 @@
 // @isolation process
 /** Servers and clusters within this process: apart from one another, and gone when they are stopped. */
+
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
@@ -171,7 +172,7 @@ test('a cluster is ready when it is told to be', async (t) => {
   assert.deepEqual(await Promise.all(clients.map((redis) => redis.get('k'))), ['v', 'v', 'v']);
 });
 
-test('a cut separates the nodes, whoever is started within it, until it is healed', async (t) => {
+longTest('a cut separates the nodes, whoever is started within it, until it is healed', async (t) => {
   const clients = cluster.nodes.map((node) => connect(t, node));
   cluster.cut([0], [1, 2]);
   await cluster.settled();
@@ -272,7 +273,7 @@ longTest('a client of Redis Cluster finds its way', async (t) => {
   assert.deepEqual(await Promise.all(['a', 'b', 'c', 'd'].map((key) => redis.get(key))), ['a', 'b', 'c', 'd']);
 });
 
-test('a write from before `settled` stays on every node if a cut follows at once', async (t) => {
+longTest('a write from before `settled` stays on every node if a cut follows at once', async (t) => {
   const nodes = await startCluster(3);
   t.after(() => nodes.stop());
   const clients = nodes.nodes.map((node) => connect(t, node));

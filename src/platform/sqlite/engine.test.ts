@@ -601,24 +601,27 @@ test('node.db has a schema that 0.5.0 refuses, and the other files keep theirs',
   }
 });
 
-test('a directory in use is refused with the pid of its server; a pid left over by a killed server does not matter', async () => {
-  const directory = freshDirectory();
-  fs.mkdirSync(directory);
-  const lock = path.join(directory, 'gramme.lock');
-  // a running process that has nothing to do with it, as after a reboot or in a container
-  fs.writeFileSync(lock, String(process.ppid));
-  const first = await open(directory);
-  assert.equal(fs.readFileSync(lock, 'latin1'), String(process.pid));
-  const second = new SqliteEngine({ directory, log: NO_LOG, cacheBytes: MB });
-  await assert.rejects(
-    second.open(),
-    isCode('DATA_DIR', new RegExp(`in use by another server \\(pid ${process.pid}\\)`)),
-  );
-  await second.close();
-  assert.equal(fs.readFileSync(lock, 'latin1'), String(process.pid), 'who was refused leaves the lock');
-  await first.close();
-  assert.ok(!fs.existsSync(lock));
-});
+longTest(
+  'a directory in use is refused with the pid of its server; a pid left over by a killed server does not matter',
+  async () => {
+    const directory = freshDirectory();
+    fs.mkdirSync(directory);
+    const lock = path.join(directory, 'gramme.lock');
+    // a running process that has nothing to do with it, as after a reboot or in a container
+    fs.writeFileSync(lock, String(process.ppid));
+    const first = await open(directory);
+    assert.equal(fs.readFileSync(lock, 'latin1'), String(process.pid));
+    const second = new SqliteEngine({ directory, log: NO_LOG, cacheBytes: MB });
+    await assert.rejects(
+      second.open(),
+      isCode('DATA_DIR', new RegExp(`in use by another server \\(pid ${process.pid}\\)`)),
+    );
+    await second.close();
+    assert.equal(fs.readFileSync(lock, 'latin1'), String(process.pid), 'who was refused leaves the lock');
+    await first.close();
+    assert.ok(!fs.existsSync(lock));
+  },
+);
 
 test('an empty lock file does not matter', async () => {
   const directory = freshDirectory();

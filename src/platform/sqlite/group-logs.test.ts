@@ -3,6 +3,7 @@
  * `groups.db` gives all steps or none. With none a node draws a new disk, which has no vote; with some it would vote
  * without its latest promises.
  */
+
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
@@ -10,7 +11,7 @@ import * as path from 'node:path';
 import { after } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
 import { LOG_PART_BYTES, type LogStep } from '../../ports/engine.ts';
-import { cases, scaled, scaledTest, test } from '../../sim/effort.ts';
+import { cases, longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { SqliteEngine } from './engine.ts';
@@ -92,7 +93,7 @@ const longStep = (seq: number, parts: number, mark = '') => ({
   bytes: Buffer.alloc(parts * LOG_PART_BYTES - 9, `long ${seq}${mark} `),
 });
 
-test('no statement writes more than a part of a long step, and its parts leave with it', async (t) => {
+longTest('no statement writes more than a part of a long step, and its parts leave with it', async (t) => {
   const directory = freshDirectory();
   const long = longStep(2, 3);
   const before = [long.bytes.subarray(0, 10), long.bytes.subarray(10, -10)];

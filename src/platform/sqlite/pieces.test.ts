@@ -3,6 +3,7 @@
  * Long values: they are read back as they were written, make a small file, and leave nothing behind. Those of earlier
  * releases are moved in steps, and no step changes what is read.
  */
+
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
@@ -124,7 +125,7 @@ test('statements work again after they have dropped a value of megabytes, even u
   await engine.close();
 });
 
-test('values of megabytes are cut into large pieces, which both forms of a query join again', async () => {
+longTest('values of megabytes are cut into large pieces, which both forms of a query join again', async () => {
   const directory = freshDirectory();
   const [engine, model] = [await open(directory), new MemoryEngine()];
   const [name, other] = NAMES;

@@ -1,11 +1,12 @@
 // @isolation simulated @quick
+
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { CommandTable } from '../../commands/core/table.ts';
 import { COMMANDS } from '../../commands/index.ts';
 import { Argv } from '../../resp/argv.ts';
 import { NO_GROUPS } from '../../ring/key-groups.ts';
 import { WaitingCommand } from '../../session/waiting-command.ts';
+import { longTest, test } from '../../sim/effort.ts';
 import { GroupScene } from '../../sim/scenes/group-scene.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { KeyLoader } from './key-loader.ts';
@@ -61,7 +62,7 @@ test('malformed commands behind a waiting one load only the few keys that they n
   for (const { name } of COMMANDS) for (const more of words) assert.ok(readFor(name + more).length < 10, name + more);
 });
 
-test('an MGET of more than fits is refused when that is known, and not when all of it is in memory', () => {
+longTest('an MGET of more than fits is refused when that is known, and not when all of it is in memory', () => {
   const scene = new GroupScene(1, { settings: [] });
   return scene.play(async () => {
     const [node] = scene.machines;

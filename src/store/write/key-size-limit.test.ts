@@ -1,11 +1,12 @@
 // @isolation simulated
 /** Checks which writes are refused for a key that must be wholly in memory, and what such a key is counted as. */
+
 import assert from 'node:assert/strict';
 import { KEY_IS_FULL, TOO_MANY_EDITS } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
-import { test } from '../../sim/effort.ts';
+import { longTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 
@@ -101,7 +102,7 @@ test('a command on several keys writes to none if one of them is full', async ()
   assert.deepEqual([side.run('SMOVE from to a'), side.run('SMEMBERS from')], [FULL, ['a']]);
 });
 
-test('very many consumers, pending entries and entries are removed at once', async () => {
+longTest('very many consumers, pending entries and entries are removed at once', async () => {
   const count = COPY_AT_ONCE.value + 1;
   const side = await Side.open(1, new VirtualTime(), true);
   for (let i = 1; i <= count; i++) side.reply(`XADD k ${i}-1 f v`);

@@ -1,5 +1,6 @@
 // @isolation simulated
 /** What clients leave behind on a node stays bounded and is counted, and no limit takes a waiting command's script. */
+
 import assert from 'node:assert/strict';
 import { hash } from 'node:crypto';
 import { MAX_EVAL_SCRIPTS } from '../../../base/limits.ts';
@@ -100,7 +101,7 @@ test('the counts of INFO follow clients that come and go, and their memory is gi
     for (const { server } of machines) assert.equal(server!.connectionMemory.budget.usedBytes, 0);
   }));
 
-test('a full table of tracked keys drops its oldest, by number and by memory', () =>
+longTest('a full table of tracked keys drops its oldest, by number and by memory', () =>
   play({ nodes: 1 }, async (connect, { time }) => {
     const [send, ask] = [await connect(), await connect()];
     await send([...words('CLIENT TRACKING ON'), ['MGET', ...range(10_000).map(String)]]);
@@ -109,7 +110,8 @@ test('a full table of tracked keys drops its oldest, by number and by memory', (
     assert.equal(await field(ask, 'tracking_total_keys'), 100);
     await send(range(20).map((i) => ['EXISTS', String(i).padEnd(MB)]));
     assert.equal(await field(ask, 'tracking_total_keys'), 15);
-  }));
+  }),
+);
 
 longTest('a monitor gets every byte of a long line, and is closed if one script has too many lines', () =>
   play({ nodes: 1 }, async (connect, { time, machines }) => {

@@ -1,10 +1,11 @@
 // @isolation simulated
 /** A node that is stopped sends its clients away, and runs no write whose reply it does not send. */
+
 import assert from 'node:assert/strict';
 import { slotOf } from '../../../ring/slots.ts';
 import { SERVE_MS } from '../../../server/failover/failover.ts';
 import type { Machine } from '../../cluster.ts';
-import { cases, scaledTest, test } from '../../effort.ts';
+import { cases, longTest, scaledTest, test } from '../../effort.ts';
 import { DURABLE, FailoverScene, REDIRECTING, switchMessage } from '../../scenes/failover-scene.ts';
 import { GROUPS, GroupScene } from '../../scenes/group-scene.ts';
 
@@ -54,7 +55,7 @@ test('no node names a successor that is stopping too', () => {
   });
 });
 
-test('a command does not run if its client drops the connection because of the message', () => {
+longTest('a command does not run if its client drops the connection because of the message', () => {
   const scene = new FailoverScene(3, [], { appendfsync: 'always' });
   return scene.play(async () => {
     const [node, other] = scene.machines;

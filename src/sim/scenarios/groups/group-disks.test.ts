@@ -205,7 +205,7 @@ test('scripts and transactions on ordinary keys add no data to full disks', () =
   });
 });
 
-test('when all disks are full a group serves reads and deletes, also after a failover', () => {
+longTest('when all disks are full a group serves reads and deletes, also after a failover', () => {
   const { s, setFull } = sceneWithDisks();
   return s.play(async () => {
     await s.call(s.machines[0], 'MSET', 'balance:a', 1, 'balance:b', 2, 'balance:c', 3);

@@ -17,8 +17,9 @@ const SECONDS = 8;
 const FRESH_MS = 200;
 
 for (const [cut, size] of cases<[boolean, number]>(
-  [[true, 1 / 4]],
+  [],
   [
+    [true, 1 / 4],
     [true, 1],
     [false, 1],
   ],

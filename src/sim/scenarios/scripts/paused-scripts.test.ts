@@ -1,9 +1,10 @@
 // @isolation simulated
 /** A script that runs for longer than `busy-reply-threshold` is paused. However its command goes on, the pause ends. */
+
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Machine } from '../../cluster.ts';
 import { LIBRARY, scriptWords } from '../../commands/scripts.ts';
+import { longTest, test } from '../../effort.ts';
 import { GROUPS, GroupScene } from '../../scenes/group-scene.ts';
 import { ErrorReply } from '../../world/resp-reader.ts';
 
@@ -45,7 +46,7 @@ for (const prefix of ['{t}', 'balance:'])
       });
     });
 
-test('a library that arrives during a pause is loaded, and the script gets its reply', async () => {
+longTest('a library that arrives during a pause is loaded, and the script gets its reply', async () => {
   const scene = newScene();
   await scene.play(async () => {
     const [coordinator, other] = scene.homes('k');

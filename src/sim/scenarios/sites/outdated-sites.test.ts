@@ -1,5 +1,6 @@
 // @isolation simulated
 /** A whole site that is put back to snapshots brings no deleted key back into the other sites. */
+
 import assert from 'node:assert/strict';
 import type { ClusterOptions, SimCluster } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
@@ -208,7 +209,7 @@ longTest('all sites may be put back to snapshots together', () => {
   });
 });
 
-test('a leaving node that still serves is linked again after a restart of the other site, and after a cut', () => {
+longTest('a leaving node that still serves is linked again after a restart of the other site, and after a cut', () => {
   const s = new Rollback([4, 1]);
   const [a, b] = s.sites;
   return s.play(async () => {

@@ -2,6 +2,7 @@
 /**
  * Linked sites while they change: one is forgotten, two clusters of one merge, a cut ends under load, a fault lasts.
  */
+
 import assert from 'node:assert/strict';
 import type { Machine } from '../../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../../effort.ts';
@@ -198,7 +199,7 @@ test('SITES SYNC counts only the sites that are left, and ends when none is', ()
   });
 });
 
-test('SITES WAIT covers the earlier commands of its pipeline, functions and indexes', () => {
+longTest('SITES WAIT covers the earlier commands of its pipeline, functions and indexes', () => {
   const s = new SiteScene({ seed: 1, sizes: [3, 1] });
   const [a, b] = s.sites;
   const library = "#!lua name=l\nredis.register_function('f', function() end)";
