@@ -33,6 +33,11 @@ export const MAX_REST_MS = 500;
 const MIN_REST_MS = 1;
 /** Keys or rows that are handled in one piece while clients are active. This many take less time than a slice. */
 export const PIECE_KEYS = 128;
+/**
+ * Rows in one page of the reads after a start while clients are active. Each page waits for a turn of the event loop,
+ * so with smaller pages a busy node would need many minutes for ten million keys.
+ */
+export const START_PAGE_ROWS = 1024;
 /** The `backlog` of a task that restores missing keys or replicas, and is therefore more urgent than others. */
 export const CATCHING_UP = 0.25;
 
@@ -103,9 +108,9 @@ export class Task {
     }
   }
 
-  /** Returns how many keys to handle in one piece: `keys`, or fewer while clients are active. */
-  pieceOf(keys: number): number {
-    return this.allowance.share === 1 || this.backlog() === 1 ? keys : Math.min(keys, PIECE_KEYS);
+  /** Returns how many keys to handle in one piece: `keys`, or at most `few` while clients are active. */
+  pieceOf(keys: number, few = PIECE_KEYS): number {
+    return this.allowance.share === 1 || this.backlog() === 1 ? keys : Math.min(keys, few);
   }
 
   /** Ends the current rest early. Call it when something begins to wait for the task's work. */

@@ -40,6 +40,8 @@ export interface GroupStatus extends KeyGroup {
   readonly isMoving: boolean;
   /** True if this node is a voter of the group. */
   readonly isVoter: boolean;
+  /** True if this node is a voter whose store lacks writes that have left the log, so that it can't serve at once. */
+  readonly isCatchingUp: boolean;
   /** The number of ballots that this node has held since it started. */
   readonly ballots: number;
   /** True if another site owns the group, and this site only receives its writes. */
@@ -85,6 +87,7 @@ export function groupStatuses(cluster: GroupsView, { list }: KeyGroups): GroupSt
       ...{ state, configuration: configuration.n, voters, coordinator, hasMajority, votersAreHomes },
       isMoving: hasMajority && !votersAreHomes && 2 * homes.filter((id) => peers.isHealthy(id)).length > homes.length,
       isVoter: log.isVoter,
+      isCatchingUp: log.isVoter && !log.head.isWhole,
       ballots: group.ballots,
       isFed: groups.isFed(declared),
       hasLostWrites: groups.lostWrites.has(declared.name),

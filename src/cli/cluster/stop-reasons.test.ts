@@ -49,6 +49,15 @@ test('it waits for the other members, for hints and for transfers', () => {
   ]);
 });
 
+test('it waits until the other members could take over at once, but not until the node itself could', () => {
+  const starting = { trees_ready: '200/1024', groups_catching_up: '2', indexes_rebuilding: '1' };
+  assert.deepEqual(why({ a: { info: starting }, b: { info: starting }, c: { info: { trees_ready: '1024/1024' } } }), [
+    'b has built 200 of its 1024 Merkle trees',
+    'b is catching up with 2 groups',
+    'b is building its search indexes',
+  ]);
+});
+
 test('groups keep their majority, and a cluster that is too small is not waited for', () => {
   assert.deepEqual(why({}, groups('abc', 'c')), ['the group g would have no majority: 1 of 3 voters would be up']);
   assert.deepEqual(why({}, groups('bcd', 'c'), 'abcd'), []);

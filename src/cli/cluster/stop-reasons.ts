@@ -1,6 +1,6 @@
 /**
  * Decides whether a node may be stopped now. That is the case if every key stays available and keeps its other
- * replicas, with all writes.
+ * replicas, with all writes, and if each of the other members can take over this node's work at once.
  *
  * A problem of the node itself does not forbid the stop, because a restart may fix it. Warnings, clocks and other sites
  * do not forbid it either, because a stop makes none of them worse.
@@ -101,8 +101,23 @@ function ofOther(node: NodeStatus, self: NodeStatus, others: readonly NodeStatus
     node.damage && `${address} has damage: ${node.damage}`,
     node.doubt && `${address} may not have all its keys: ${node.doubt}`,
     node.layout === self.layout ? '' : `${address} has layout ${node.layout}, and this node ${self.layout}`,
+    ...unfinishedStart(facts.infos.get(node.id)!).map((what) => `${address} ${what}`),
     ...unseen.map((other) => `${address} does not reach ${other.address}`),
     ...hints.map(({ hints, to }) => `${address} holds ${hints} for ${to}`),
+  ].filter((what) => what !== '');
+}
+
+/**
+ * Returns the work that a ready node still does after its start. The node serves meanwhile, because the other nodes
+ * coordinate the keys and agree among themselves. It could not stand in for one of them without a pause.
+ */
+function unfinishedStart(info: Record<string, string>): string[] {
+  const [built, trees] = (info['trees_ready'] ?? '0/0').split('/').map(Number);
+  const groups = Number(info['groups_catching_up'] ?? 0);
+  return [
+    built < trees ? `has built ${built} of its ${trees} Merkle trees` : '',
+    groups > 0 ? `is catching up with ${counted(groups, 'group')}` : '',
+    info['indexes_rebuilding'] === '1' ? 'is building its search indexes' : '',
   ].filter((what) => what !== '');
 }
 

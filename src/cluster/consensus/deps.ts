@@ -18,6 +18,7 @@ export interface GroupDeps {
   peers: Peers;
   rpc: Rpc;
   repair: Pick<AntiEntropy, 'compareWith' | 'strays'>;
+  trees: { hurry(partitions: readonly number[]): boolean };
   listChanges: Pick<ListChanges, 'move' | 'isBehind' | 'isHandingOver' | 'isOwnRequest' | 'allowsFlush'>;
   tick: Tick;
   timers: Pick<Timers, 'isDozing' | 'stir'>;

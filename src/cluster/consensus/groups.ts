@@ -350,6 +350,8 @@ export class Groups {
   sweep(now: number): void {
     const { store, peers, ring } = this.deps;
     if (this.all.length === 0) return;
+    // A voter catches up by comparing Merkle trees, with this node or at this node, and a group may have to wait for it.
+    for (const { partition } of this.all) this.deps.trees.hurry([partition]);
     this.diskWatch.sweep(peers.listeningTime(now));
     if (this.clusterId !== store.identity.clusterId) void this.beginAnew();
     else if (ring.layout !== null) for (const group of this.all) group.sweep(peers.listeningTime(now));

@@ -5,8 +5,9 @@
  * coordinate its partitions if they can (`cluster/replication/routes`). Once it has caught up, and its peers find that
  * it responds as fast as the others, it takes over its partitions in steps. Each step waits until the node is in sync
  * with the partitions of the previous steps, so that few commands at a time need a quorum read. The node takes over all
- * partitions at once if there is no client load. After a start, it takes over none until it has built its search
- * indexes, because only a partition's coordinator searches it.
+ * partitions at once if there is no client load. After a start, it takes over none until it has built its Merkle
+ * trees and its search indexes. A coordinator needs the trees to get in sync, without which it expires, evicts and
+ * searches no key, and only a partition's coordinator searches it.
  *
  * A warming node announces its progress as one number, `upTo`, and coordinates only partitions below that number.
  * Nodes may briefly disagree about it. `handover` hides that disagreement from clients.
@@ -34,7 +35,7 @@ interface ClusterView {
   readonly handover: Handover;
   readonly readiness: { isInSync(partition: number): boolean; invalidateRoutes(): void; reroute(): void };
   readonly routes: { coordinates(partition: number): boolean };
-  readonly trees: { readonly readyCount: number };
+  readonly trees: { readonly areAllReady: boolean };
   readonly status: { readonly isAlone: boolean; readonly isFetching: boolean };
   flushWrites(): void;
 }
@@ -67,7 +68,7 @@ export class Takeover {
   isLeaving = false;
   private isWarming = true;
   /** True while `holdUntil` keeps this node from taking over its partitions. */
-  private isHeld = false;
+  isHeld = false;
   private skippedSteps = 0;
   private nextStepAt = 0;
   private nextPollAt = NEVER;
@@ -172,7 +173,7 @@ export class Takeover {
 
   /** Returns true if this step may take more partitions. Counts the step as skipped if this node does not keep up. */
   private decideToAdvance(): boolean {
-    if (this.isHeld || this.cluster.trees.readyCount !== this.partitions) return false;
+    if (this.isHeld || !this.cluster.trees.areAllReady) return false;
     if (this.keepsUp) return true;
     this.skippedSteps++;
     return this.skippedSteps > MAX_SKIPPED_STEPS;
@@ -214,11 +215,12 @@ export class Takeover {
     return this.cluster.rpc.call(peer, TELL_TAKEOVER, fill, HANDOVER_MS);
   }
 
-  /** True if this node is held or any node is under client load. */
+  /** True if this node is held or still builds its Merkle trees, or if any node is under client load. */
   private get needsGradualTakeover(): boolean {
     const { scheduler } = this.store;
     if (this.cluster.status.isAlone || breaks.takesOverAtOnce) return false;
-    return this.isHeld || scheduler.isAsked || (this.isWarming && this.countResponses(HAS_CLIENTS) > 0);
+    if (this.isHeld || scheduler.isAsked) return true;
+    return this.isWarming && (!this.cluster.trees.areAllReady || this.countResponses(HAS_CLIENTS) > 0);
   }
 
   /**

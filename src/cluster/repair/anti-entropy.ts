@@ -201,7 +201,7 @@ export class AntiEntropy {
       const peer = peers.byId.get(id);
       if (!peer?.isHealthy) continue;
       // Repeat the round if it fails, or if some Merkle trees were not built yet and could not be compared.
-      const whole = this.deps.trees.readyCount === this.deps.store.keys.partitions;
+      const whole = this.deps.trees.areAllReady;
       const done = await this.runRound(peer).then(
         () => true,
         () => false,

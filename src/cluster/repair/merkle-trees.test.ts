@@ -227,3 +227,28 @@ for (const change of [null, 'set', 'del', 'create'] as const)
         await node.check();
       }
     }));
+
+test("the flush of one database visits another one's keys partition by partition, and not in one step", async (t) => {
+  const time = new VirtualTime();
+  const node = await Node.open(time);
+  const { keys } = node.store;
+  await time.advance(100);
+  for (let key = 0; key < NAMES.length; key++) await node.step({ what: 'set', key, n: 2 });
+  await node.check();
+  const [first] = keys.databases[0].shards.filter(({ size }) => size > 0);
+  assert.ok(first.size < NAMES.length / 2);
+  const { mock } = t.mock.method(keys.packed, 'setFlags');
+  const visitsAtAdds: number[] = [];
+  for (let p = 0; p < PARTITIONS; p++) {
+    const tree = node.trees.tree(p);
+    const add = tree.add.bind(tree);
+    tree.add = (pos, term) => {
+      visitsAtAdds.push(new Set(mock.calls.map((call) => call.arguments[0])).size);
+      add(pos, term);
+    };
+  }
+  await node.step({ what: 'flush', key: 0, n: 1 });
+  await time.advance(1000);
+  assert.deepEqual([visitsAtAdds[0], visitsAtAdds.length], [first.size, NAMES.length]);
+  await node.check();
+});

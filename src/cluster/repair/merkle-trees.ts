@@ -5,11 +5,11 @@
  * A write only flags its key as stale. The term is recomputed shortly afterwards, or when the tree is needed, so many
  * writes to a hot key share one computation. Each key is counted exactly once: by its object or packed record while it
  * is in memory, and otherwise by its row on disk. After a start the trees are built in the background, and a partition
- * takes part in no exchange until its tree is complete.
+ * takes part in no exchange until its tree is complete. The trees that somebody waits for are built first (`hurry`).
  */
 
 import type { Scheduler } from '../../background/scheduler.ts';
-import { CATCHING_UP, type Task } from '../../background/task.ts';
+import { CATCHING_UP, START_PAGE_ROWS, type Task } from '../../background/task.ts';
 import { assert } from '../../base/assert.ts';
 import { ByteReader } from '../../base/bytes.ts';
 import { RANGE_PAGE_ROWS } from '../../base/limits.ts';
@@ -63,6 +63,13 @@ export class MerkleTrees {
   private readonly trees: MerkleTree[] = [];
   /** For each partition, 1 if its tree has been built completely, and otherwise 0. */
   private readonly built: Uint8Array;
+  /**
+   * For each partition, 1 if its tree has been cleared while its keys in memory are still flagged `IN_TREE`. Such a tree
+   * ignores all changes until its build begins and resets the flags, so that no single step visits all keys.
+   */
+  private readonly hasOldFlags: Uint8Array;
+  /** The unbuilt trees that somebody waits for, each with the fewest trees that one of its waiters needs. */
+  private readonly awaited = new Map<number, number>();
   private readonly keys: WritableKeyspace;
   private readonly engine: RowReader;
   private readonly log: Log;
@@ -98,10 +105,12 @@ export class MerkleTrees {
     this.log = deps.log;
     this.scheduler = deps.scheduler;
     this.task = deps.scheduler.tasks.trees;
-    this.task.backlog = () => (this.waiters > 0 || LAZY_OBJECTS.isExceededBy(this.pendingTerms) ? 1 : CATCHING_UP);
+    const isUrgent = () => this.waiters > 0 || this.awaited.size > 0 || LAZY_OBJECTS.isExceededBy(this.pendingTerms);
+    this.task.backlog = () => (isUrgent() ? 1 : CATCHING_UP);
     const q = this.keys.partitions;
     for (let p = 0; p < q; p++) this.trees.push(new MerkleTree(p, q));
     this.built = new Uint8Array(q);
+    this.hasOldFlags = new Uint8Array(q);
     this.keys.dirtyLists.stale = [];
     this.keys.listener.onLoaded = (o) => this.onLoaded(o);
     this.keys.listener.onUnload = (o) => this.onUnload(o);
@@ -127,6 +136,21 @@ export class MerkleTrees {
     let n = 0;
     for (const b of this.built) n += b;
     return n;
+  }
+
+  get areAllReady(): boolean {
+    return !this.built.includes(0);
+  }
+
+  /**
+   * Returns true if the trees of these partitions are ready. Otherwise they are built next, and without rests, so that
+   * the caller's wait does not grow with the keys of other partitions. A caller that needs fewer trees comes first.
+   */
+  hurry(partitions: readonly number[]): boolean {
+    const missing = partitions.filter((p) => !this.isReady(p));
+    if (missing.length > 0 && this.awaited.size === 0) this.task.endRest();
+    for (const p of missing) this.awaited.set(p, Math.min(missing.length, this.awaited.get(p) ?? missing.length));
+    return missing.length === 0;
   }
 
   tree(p: number): MerkleTree {
@@ -204,9 +228,14 @@ export class MerkleTrees {
     const flags = packed.flags(a);
     if ((flags & STALE) === 0) return;
     const slot = packed.slot(a);
+    const p = this.keys.partitionOf(slot);
+    if (this.hasOldFlags[p] === 1) {
+      packed.setFlags(a, flags & ~STALE);
+      return;
+    }
     const pos = positionOf(slot, packed.key(a));
     const term = leafTerm(packed.db(a), pos, packed.contextHash(a), packed.checksum(a));
-    const tree = this.trees[this.keys.partitionOf(slot)];
+    const tree = this.trees[p];
     if (flags & IN_TREE) tree.replace(pos, packed.term(a), term);
     else tree.add(pos, term);
     packed.setTerm(a, term);
@@ -221,7 +250,9 @@ export class MerkleTrees {
   private update(o: StoredKey): void {
     if ((o.flags & STALE) === 0) return;
     o.flags &= ~STALE;
-    const tree = this.trees[this.keys.partitionOf(o.slot)];
+    const p = this.keys.partitionOf(o.slot);
+    if (this.hasOldFlags[p] === 1) return;
+    const tree = this.trees[p];
     const pos = positionOf(o.slot, o.key);
     const hash = o.contextHash();
     const term = hash === 0 ? 0 : leafTerm(o.db, pos, hash, checksumOf(o));
@@ -268,7 +299,7 @@ export class MerkleTrees {
       return;
     }
     const p = this.keys.partitionOf(o.slot);
-    if (o.flags & IN_TREE) this.trees[p].remove(pos, o.term);
+    if (o.flags & IN_TREE && this.hasOldFlags[p] === 0) this.trees[p].remove(pos, o.term);
     o.flags &= ~(STALE | IN_TREE);
     if (p !== this.buildingPartition || o.db !== this.buildingDb) return;
     const hash = o.contextHash();
@@ -315,15 +346,22 @@ export class MerkleTrees {
 
   private startAnew(): void {
     this.startsAnew = false;
-    const { packed } = this.keys;
-    for (const tree of this.trees) if (!this.isReady(tree.partition)) tree.clear();
-    for (const d of this.keys.databases)
-      for (const [p, shard] of d.shards.entries()) {
-        if (this.isReady(p) || shard.size === 0) continue;
-        for (const o of shard.objects.values()) o.flags &= ~IN_TREE;
-        for (const a of shard.records.values()) packed.setFlags(a, packed.flags(a) & ~IN_TREE);
-      }
+    for (const tree of this.trees) {
+      if (this.isReady(tree.partition)) continue;
+      tree.clear();
+      this.hasOldFlags[tree.partition] = 1;
+    }
     void this.build();
+  }
+
+  private resetFlags(p: number): void {
+    const { packed } = this.keys;
+    for (const { shards } of this.keys.databases) {
+      if (shards[p].size === 0) continue;
+      for (const o of shards[p].objects.values()) o.flags &= ~IN_TREE;
+      for (const a of shards[p].records.values()) packed.setFlags(a, packed.flags(a) & ~IN_TREE);
+    }
+    this.hasOldFlags[p] = 0;
   }
 
   // ------------------------------------------------------------------ building
@@ -333,10 +371,9 @@ export class MerkleTrees {
   private async build(): Promise<void> {
     const run = ++this.builds;
     try {
-      for (let p = 0; p < this.trees.length; p++) {
+      while (!this.areAllReady) {
         if (this.isStopped || run !== this.builds) return;
-        if (this.built[p] === 1) continue;
-        await this.buildOne(p, run);
+        await this.buildOne(this.nextToBuild(), run);
         if (this.task.mustYield()) await this.task.turn();
       }
       this.log.debug({ partitions: this.trees.length }, 'the Merkle trees are built');
@@ -349,9 +386,16 @@ export class MerkleTrees {
     }
   }
 
+  private nextToBuild(): number {
+    let [next, fewest] = [this.built.indexOf(0), Number.POSITIVE_INFINITY];
+    for (const [p, needed] of this.awaited) if (needed < fewest) [next, fewest] = [p, needed];
+    return next;
+  }
+
   private async buildOne(p: number, run: number): Promise<void> {
     const { first, span } = partitionRange(p, this.trees.length);
     const end = first + span;
+    if (this.hasOldFlags[p] === 1) this.resetFlags(p);
     for (const db of this.keys.databases) {
       const shard = db.shards[p];
       if (!shard.complete) await this.buildFromRows(db, p, first, end, run);
@@ -373,6 +417,7 @@ export class MerkleTrees {
     assert(this.built[p] === 0, "a partition's rows are added to its tree once");
     this.buildingPartition = -1;
     this.built[p] = 1;
+    this.awaited.delete(p);
   }
 
   private async buildFromRows(db: Database, p: number, first: number, end: number, run: number): Promise<void> {
@@ -382,7 +427,7 @@ export class MerkleTrees {
     this.buildingDb = db.index;
     this.builtTo = first;
     for (;;) {
-      const most = this.task.pieceOf(RANGE_PAGE_ROWS.value);
+      const most = this.task.pieceOf(RANGE_PAGE_ROWS.value, START_PAGE_ROWS);
       this.unloadedDuringRead.clear();
       const { rows, next } = await readRange(this.engine, db.index, from, end, most);
       if (this.isStopped || run !== this.builds) return;

@@ -31,7 +31,7 @@ export function groupsOf(server: Server): GroupStatus[] {
     voters: serves ? [{ id: server.nodeId, state: 'up', hangs: '' }] : [],
     coordinator: serves ? server.nodeId : '',
     ...{ hasMajority: serves, votersAreHomes: serves, isVoter: serves },
-    ...{ configuration: 0, ballots: 0, isMoving: false, isFed: false, hasLostWrites: false },
+    ...{ configuration: 0, ballots: 0, isMoving: false, isCatchingUp: false, isFed: false, hasLostWrites: false },
   }));
 }
 

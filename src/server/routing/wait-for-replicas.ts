@@ -323,8 +323,9 @@ export class WaitForReplicas {
     if (onDisk) await this.syncToDisk();
   }
 
+  /** Throws unless these Merkle trees are built. The request is repeated, and the trees are built first meanwhile. */
   private expectBuilt(partitions: readonly number[]): void {
-    if (!partitions.every((p) => this.cluster.trees.isReady(p))) throw new Error('the trees are not built yet');
+    if (!this.cluster.trees.hurry(partitions)) throw new Error('the trees are not built yet');
   }
 
   private async syncToDisk(): Promise<void> {

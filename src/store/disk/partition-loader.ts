@@ -6,7 +6,7 @@
  * many of its keys have been deleted.
  */
 
-import { CATCHING_UP, type Task } from '../../background/task.ts';
+import { CATCHING_UP, START_PAGE_ROWS, type Task } from '../../background/task.ts';
 import { RANGE_PAGE_ROWS } from '../../base/limits.ts';
 import { partitionRange } from '../../merkle/tree.ts';
 import type { Engine, KeyRow } from '../../ports/engine.ts';
@@ -119,7 +119,7 @@ export class PartitionLoader {
     const end = firstPositionOfSlot(last);
     return this.rows.trackRead(async (read) => {
       for (let from = firstPositionOfSlot(first); from < end; ) {
-        const most = task?.pieceOf(RANGE_PAGE_ROWS.value) ?? RANGE_PAGE_ROWS.value;
+        const most = task?.pieceOf(RANGE_PAGE_ROWS.value, START_PAGE_ROWS) ?? RANGE_PAGE_ROWS.value;
         const { rows, next } = await readRange(this.engine, db.index, from, end, most);
         for (const row of rows) {
           if (task?.mustYield()) await task.turn();
@@ -202,6 +202,15 @@ export class PartitionLoader {
     }
   }
 
+  /** Marks the partitions of a database without rows as complete. Resolves to false if the database has rows. */
+  private async completeIfEmpty(db: Database): Promise<boolean> {
+    if (db.keys > 0 || !this.damage.isEmpty) return false;
+    // The key counts are exact, so an empty database needs no loading, unless it has tombstones on disk.
+    if (!this.keys.isSoleMember && (await this.engine.range(db.index, 0, POSITIONS, 1)).length > 0) return false;
+    for (const shard of db.shards) if (shard.size === 0) shard.complete = true;
+    return true;
+  }
+
   /** Loads partitions after a start while memory has room, and builds Bloom filters for the remaining partitions. */
   async warmUp(task: Task): Promise<void> {
     task.backlog = () => 2 * CATCHING_UP;
@@ -209,14 +218,13 @@ export class PartitionLoader {
     let loaded = 0;
     let partly = false;
     try {
+      // The empty databases come first, or each look into them would read the disk until the others are loaded.
+      const filled: Database[] = [];
       for (const db of this.keys.databases) {
         if (this.cache.isStopped) return;
-        if (db.keys === 0 && this.damage.isEmpty) {
-          // The key counts are exact, so an empty database needs no loading, unless it has tombstones on disk.
-          const bare = this.keys.isSoleMember || (await this.engine.range(db.index, 0, POSITIONS, 1)).length === 0;
-          if (bare) for (const shard of db.shards) if (shard.size === 0) shard.complete = true;
-          if (this.keys.isSoleMember || bare) continue;
-        }
+        if (!(await this.completeIfEmpty(db))) filled.push(db);
+      }
+      for (const db of filled) {
         for (let p = 0; p < db.shards.length; p++) {
           if (this.cache.isStopped) return;
           if (db.shards[p].complete) continue;
