@@ -5,12 +5,13 @@
  * are always returned in the same step.
  *
  * A partition that is completely in memory is scanned there. Any other partition is loaded first if memory has room.
- * Otherwise its rows are read and merged with the keys in memory, which may be newer.
+ * Otherwise its rows are read and merged with the keys in memory, which may be newer. Their keys stay on disk, so that a
+ * scan pushes no key out of memory.
  */
 
 import { SCAN_DISK_ROWS, SCAN_MAX_PARTITIONS } from '../base/limits.ts';
 import { tunable } from '../base/tunable.ts';
-import { REGISTER, STRING } from '../crdt/core/kinds.ts';
+import { NONE, REGISTER, STRING } from '../crdt/core/kinds.ts';
 import type { SpreadState } from '../crdt/state/encoding.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
 import type { Engine, KeyRow } from '../ports/engine.ts';
@@ -23,6 +24,7 @@ import type { PartitionLoader } from './disk/partition-loader.ts';
 import { decodeRow, readEntries, readOutline } from './disk/rows.ts';
 import type { Database } from './keyspace/database.ts';
 import type { Keyspace } from './keyspace/keyspace.ts';
+import type { SortedKeys } from './memory/key-order.ts';
 import type { Shard } from './memory/shard.ts';
 import { NOT_PACKED } from './memory/slab.ts';
 import type { StoredKey } from './memory/stored-key.ts';
@@ -36,13 +38,27 @@ export interface ScanStep {
   cursor: number;
 }
 
+export interface TypedStep extends ScanStep {
+  /** The type of each key. The scanner gives `NONE` where a row does not show it, because the key is large or damaged. */
+  types: number[];
+}
+
 /** Which keys a scan lists: all live keys, or only the keys for which `DGET` returns several values. */
 export type Sought = 'live' | 'siblings';
 
 /** The keys that a step has found so far, and the number of live keys that it has examined. */
 interface Progress {
-  found: string[];
+  keys: string[];
+  types: number[];
   looked: number;
+}
+
+/** The type of a key that the scan lists, or null for a key that it leaves out. */
+type Verdict = number | null;
+
+/** Ends the scan of a shard. */
+function leave(shard: Shard, sorted: SortedKeys): void {
+  if (MAX_KEPT_NAMES.isExceededBy(sorted.size)) shard.discardOrder();
 }
 
 export class Scanner {
@@ -73,23 +89,23 @@ export class Scanner {
     count: number,
     wanted?: (partition: number) => boolean,
     sought: Sought = 'live',
-  ): ScanStep | Promise<ScanStep> {
-    const found: string[] = [];
-    const progress: Progress = { found, looked: 0 };
-    if (cursor < 0 || cursor >= POSITIONS) return { keys: found, cursor: 0 };
+  ): TypedStep | Promise<TypedStep> {
+    const progress: Progress = { keys: [], types: [], looked: 0 };
+    const { keys, types } = progress;
+    if (cursor < 0 || cursor >= POSITIONS) return { keys, types, cursor: 0 };
     let at = cursor;
     for (let steps = 0; !SCAN_MAX_PARTITIONS.isReachedBy(steps); steps++) {
       const partition = this.keys.partitionOf(slotOfPosition(at));
       const shard = db.shards[partition];
       if (wanted !== undefined && !wanted(partition)) {
         at = this.partitionEnd(partition);
-        if (at >= POSITIONS) return { keys: found, cursor: 0 };
+        if (at >= POSITIONS) return { keys, types, cursor: 0 };
         continue;
       }
       if (!shard.complete) {
         if (this.damage.fileError !== null) return Promise.reject(this.damage.fileError);
         // The keys found in memory so far make a reply, so this step does not wait for the disk.
-        if (progress.looked > 0) return { keys: found, cursor: at };
+        if (progress.looked > 0) return { keys, types, cursor: at };
         if (shard.pendingReplay !== null)
           return this.keys.catchUp(db, partition).then(() => this.step(db, at, count, wanted, sought));
         // A scan that enters a partition at its start will read all of it, so the partition is loaded if there is room.
@@ -105,10 +121,10 @@ export class Scanner {
       }
       const next = this.stepInMemory(shard, at, count - progress.looked, sought, progress);
       at = next < 0 ? this.partitionEnd(partition) : next;
-      if (at >= POSITIONS) return { keys: found, cursor: 0 };
+      if (at >= POSITIONS) return { keys, types, cursor: 0 };
       if (progress.looked >= count) break;
     }
-    return { keys: found, cursor: at };
+    return { keys, types, cursor: at };
   }
 
   /** Adds a shard's keys from position `at` on to `progress`. Returns the next position, or -1 at the shard's end. */
@@ -128,10 +144,13 @@ export class Scanner {
       taken++;
       last = place;
       if (isLive) progress.looked++;
-      if (isLive && this.isSought(shard, name, sought)) progress.found.push(name);
+      if (isLive && this.isSought(shard, name, sought)) {
+        progress.keys.push(name);
+        progress.types.push(this.typeIn(shard, name));
+      }
       return true;
     });
-    if (next < 0 && MAX_KEPT_NAMES.isExceededBy(sorted.size)) shard.discardOrder();
+    if (next < 0) leave(shard, sorted);
     return next;
   }
 
@@ -142,7 +161,7 @@ export class Scanner {
     count: number,
     wanted: ((partition: number) => boolean) | undefined,
     sought: Sought,
-  ): Promise<ScanStep> {
+  ): Promise<TypedStep> {
     const { keys } = this;
     const end = this.partitionEnd(partition);
     const shard = db.shards[partition];
@@ -155,37 +174,44 @@ export class Scanner {
     if (db.shards[partition] !== shard || this.damage.fileDamage !== null)
       return this.step(db, at, count, wanted, sought);
     SCAN_DISK_ROWS.countIf(upTo < end);
-    const found = new Set<string>();
-    const inMemory = (name: string) => keys.isLiveIn(shard, name) && this.isSought(shard, name, sought);
-    const onDisk = (row: KeyRow) => (sought === 'live' ? this.rowLives(row) : this.rowHasSiblings(row));
+    const found = new Map<string, number>();
+    const note = (name: string, type: Verdict) => (type === null ? found.delete(name) : found.set(name, type));
+    const inMemory = (name: string): Verdict =>
+      keys.isLiveIn(shard, name) && this.isSought(shard, name, sought) ? this.typeIn(shard, name) : null;
+    const onDisk = (row: KeyRow) => (sought === 'live' ? this.liveTypeOf(row) : this.siblingsTypeOf(row));
     for (const row of this.damage.withoutDeletedRows(rows)) {
-      const counts = shard.has(row.key) ? inMemory(row.key) : onDisk(row);
-      if (typeof counts === 'boolean' ? counts : await counts) found.add(row.key);
+      const type = shard.has(row.key) ? inMemory(row.key) : onDisk(row);
+      note(row.key, type instanceof Promise ? await type : type);
     }
     for (const name of sorted.between(at, upTo)) {
       if (!shard.has(name)) {
         shard.discardOrder();
         return this.step(db, at, count, wanted, sought);
       }
-      if (inMemory(name)) found.add(name);
-      else found.delete(name);
+      note(name, inMemory(name));
     }
-    return { keys: [...found], cursor: upTo >= POSITIONS ? 0 : upTo };
+    if (upTo >= end) leave(shard, sorted);
+    return { keys: [...found.keys()], types: [...found.values()], cursor: upTo >= POSITIONS ? 0 : upTo };
   }
 
-  /** Returns true if the row of a key that is not in memory holds a live value. A single node stores no tombstones. */
-  private rowLives(row: KeyRow): boolean | Promise<boolean> {
+  private typeIn(shard: Shard, name: string): number {
+    const address = shard.recordOf(name);
+    return address === NOT_PACKED ? shard.objects.get(name)!.type : this.keys.packed.type(address);
+  }
+
+  /** Decides whether the row of a key that is not in memory holds a live value. */
+  private liveTypeOf(row: KeyRow): Verdict | Promise<Verdict> {
+    if (!row.spread) return this.decodeLiveType(row, null);
     // The row's expiry time is that of its earliest part, so the rest of the key may still be live.
-    const isDue = row.deadline !== 0 && row.deadline <= this.keys.scope.now;
-    if (!isDue && (this.keys.isSoleMember || row.spread)) return true;
-    if (!row.spread) return this.holdsLive(row, null);
-    return readOutline(this.engine, row).then((entries) => this.holdsLive(row, entries));
+    if (row.deadline === 0 || row.deadline > this.keys.scope.now) return NONE;
+    return readOutline(this.engine, row).then((entries) => this.decodeLiveType(row, entries));
   }
 
-  /** Decodes a row, and returns true if the key is live. A damaged key counts as live. */
-  private holdsLive(row: KeyRow, entries: SpreadState | null): boolean {
+  /** A damaged key counts as live. */
+  private decodeLiveType(row: KeyRow, entries: SpreadState | null): Verdict {
     const o = decodeRow(this.keys, row, entries);
-    return o === null || this.keys.isLive(o);
+    if (o === null) return NONE;
+    return this.keys.isLive(o) ? o.type : null;
   }
 
   /** Returns true if a live key in memory matches `sought`. */
@@ -196,9 +222,11 @@ export class Scanner {
     return this.hasSiblings(shard.peek(name) ?? null);
   }
 
-  /** Returns true if a row has siblings. The key is not loaded, so that the scan pushes no other key out of memory. */
-  private rowHasSiblings(row: KeyRow): boolean | Promise<boolean> {
-    return row.spread ? this.spreadHasSiblings(row) : this.hasSiblings(decodeRow(this.keys, row, null));
+  /** Decides whether a row has siblings, which only a string can have. */
+  private siblingsTypeOf(row: KeyRow): Verdict | Promise<Verdict> {
+    const verdict = (hasSiblings: boolean) => (hasSiblings ? STRING : null);
+    if (row.spread) return this.spreadHasSiblings(row).then(verdict);
+    return verdict(this.hasSiblings(decodeRow(this.keys, row, null)));
   }
 
   /** Checks a large key for siblings. All its entries are read only if the first two are versions of a string. */

@@ -20,12 +20,12 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
-import { STRING } from '../../crdt/core/kinds.ts';
+import { NONE } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
 import type { Client } from '../../session/client.ts';
-import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
-import { randomKey, type ScanStep, type Sought } from '../../store/scan.ts';
+import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
+import { randomKey, type ScanStep, type Sought, type TypedStep } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
 import { hostAndPort } from './endpoints.ts';
 import { OpenCursors } from './open-cursors.ts';
@@ -44,11 +44,6 @@ const SCAN_REST_MS = 250;
 /** If counts by partition are unavailable, a database with fewer keys than this is counted by scanning it. */
 const FEW_KEYS = tunable('count-by-scan-keys', 10_000, 1);
 export const PAGE_KEYS = tunable('all-keys-page-keys', 4096, 1);
-
-/** A step of a walk, with each key's type. */
-export interface TypedStep extends ScanStep {
-  types: number[];
-}
 
 /** The partitions that this node walks for a client that asks every node. */
 export interface Portion {
@@ -206,7 +201,7 @@ export class AllKeys {
     return step;
   }
 
-  /** Works like `step`, and also returns the type of each key. */
+  /** Works like `step`, and also finds the types that the scanner leaves open. */
   async typed(db: Database, cursor: number, count: number, portion: Portion | null = null): Promise<TypedStep> {
     return this.withoutMove(() => this.gather({ db, cursor, count, sought: 'live' }, portion));
   }
@@ -306,12 +301,17 @@ export class AllKeys {
     const first = keys.partitionOf(slotOfPosition(cursor));
     if (this.cluster !== null) await this.hearWriters(this.cluster, (p) => p >= first && (wanted?.(p) ?? true));
     const step = await scanner.step(db, cursor, count, wanted, sought);
-    const places = step.keys.map((key) => ({ db, key, slot: this.store.keys.groups.slotOf(key), leaves: NO_LEAVES }));
-    const found: Found[] = [];
-    const add = ({ key, slot }: KeyPlace, type: number) => found.push({ key, type, pos: positionOf(slot, key) });
-    // Only strings have siblings. The types of other keys are looked up.
-    if (sought === 'siblings') for (const place of places) add(place, STRING);
-    else await keyCache.loadEach(places, false, (p) => add(p, keys.shard(db, p.slot).peek(p.key)?.type ?? 0));
+    const found = step.keys.map((key, i) => ({
+      key,
+      type: step.types[i],
+      pos: positionOf(keys.groups.slotOf(key), key),
+    }));
+    const untyped = found.filter(({ type }) => type === NONE);
+    const places = untyped.map(({ key, pos }) => ({ db, key, slot: slotOfPosition(pos), leaves: NO_LEAVES }));
+    let next = 0;
+    await keyCache.loadEach(places, false, ({ key, slot }) => {
+      untyped[next++].type = keys.shard(db, slot).peek(key)?.type ?? NONE;
+    });
     return { found, upTo: step.cursor === 0 ? POSITIONS : step.cursor };
   }
 

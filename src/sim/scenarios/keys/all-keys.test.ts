@@ -88,3 +88,36 @@ for (const settings of [[], [['linearizable-keys', 'all', '*']]])
       });
     },
   );
+
+test('SCAN loads no key from disk to find its type', () => {
+  const cluster = new SimCluster({ seed: 1, nodes: 2, partitions: 4 });
+  return cluster.play(async () => {
+    const [asked] = cluster.machines;
+    const stores = cluster.machines.map((m) => m.server!.store);
+    const strings = Array.from({ length: 50 }, (_, i) => `k${i}`);
+    await cluster.ask(asked, ['MSET', ...strings.flatMap((key) => [key, 'v'])]);
+    await cluster.ask(asked, ['SADD', 'set', 'member']);
+    for (const store of stores) {
+      await store.reload();
+      // A node with room would load whole partitions.
+      Object.defineProperty(store.keyCache.partitions, 'hasRoom', { value: false });
+    }
+    const scan = async (...options: string[]) => {
+      const found: string[] = [];
+      let cursor = '0';
+      do {
+        const outcome = await cluster.ask(asked, ['SCAN', cursor, ...options]);
+        assert.ok(outcome.kind === 'ok');
+        const [next, keys] = outcome.reply as [string, string[]];
+        found.push(...keys);
+        cursor = next;
+      } while (cursor !== '0');
+      return found.sort();
+    };
+    const loads = () => stores.map((store) => store.keyCache.loads);
+    const before = loads();
+    assert.deepEqual(await scan(), [...strings, 'set'].sort());
+    assert.deepEqual(await scan('TYPE', 'set'), ['set']);
+    assert.deepEqual(loads(), before);
+  });
+});
