@@ -143,15 +143,20 @@ async function kill({ cluster, row }: Run): Promise<void> {
 }
 
 /** The join has ended when the other nodes have dropped the keys that they no longer hold. */
-async function addNode({ cluster, row }: Run): Promise<void> {
+async function addNode({ cluster, row, timeRow }: Run): Promise<void> {
   await cluster.tool('init', '--add', NEW_HOST, '--out', cluster.folder);
-  await row('a fourth node joins', async () => {
+  const transfer = async () => {
     await cluster.start(NEW_HOST);
     await until(async () => (await cluster.fields('cluster', 'cluster_size')).every((size) => size === '4'));
     await cluster.untilZero('dynamo', 'partitions_moving');
+  };
+  let movedAfter = 0;
+  await row('a fourth node joins', async () => {
+    movedAfter = await secondsOf(transfer);
     await cluster.untilZero('dynamo', 'partitions_stray');
     await cluster.allIsWell();
   });
+  timeRow('... until it has its keys', movedAfter);
 }
 
 async function removeNode({ cluster, row }: Run): Promise<void> {
