@@ -303,6 +303,16 @@ export function readEntries(
   return head;
 }
 
+/** Returns true if the context has the dot of one of a record's entries. Only a record with siblings is decoded. */
+export function hasDotIn(record: RecordView, context: { has(actor: number, hlc: number): boolean }): boolean {
+  const { buffer: b, fieldAt, restAt } = record;
+  if (b[restAt] === PLAIN) return context.has(actorAt(b, restAt + 1), u53At(b, restAt + 1 + ACTOR_BYTES));
+  if (b[restAt] & PLACED) return context.has(actorAt(b, fieldAt + PLACED_ACTOR), timestampAt(b, fieldAt));
+  for (let e: Entry | null = readEntries(record, ''); e !== null; e = e.next)
+    if (context.has(e.actor, e.hlc)) return true;
+  return false;
+}
+
 /** Returns the number of entries (siblings) in a record. */
 export function countEntries(record: RecordView): number {
   if (record.buffer[record.restAt] !== SIBLINGS) return 1;

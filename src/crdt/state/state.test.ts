@@ -7,7 +7,9 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { BULK_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { runs, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
@@ -307,4 +309,39 @@ test('a remembered removal ends when its entry is seen by an event that lacks th
   for (const event of [remainder, removal]) late.apply(event);
   assert.equal(fingerprint(early), fingerprint(late));
   assert.equal(early.rememberedRemovals, null);
+});
+
+const manyFields = (count: number) => Array.from({ length: count }, (_, i) => `Hmany${i}`);
+
+scaledTest('the join of a large collection with a fragment of it loses and resurrects no entry', () => {
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 25, size: 'max' }), (steps) => {
+      const h = new History();
+      const [maker] = h.replicas;
+      // Two replicas lack the event that makes the collection large.
+      h.spread(maker, maker.write([...FIELDS, ...manyFields(BULK_ITEMS.value)], 'first'), { lost: 0b1100, late: 0 });
+      h.play(steps);
+      h.heal();
+      for (const { state } of h.replicas) assert.equal(live(state), h.expected());
+      assert.equal(new Set(h.replicas.map((r) => fingerprint(r.state))).size, 1);
+    }),
+    { numRuns: scaled(8, 200, 1500) },
+  );
+});
+
+test('the join of a large collection with a fragment looks only at the entries that the fragment affects', (t) => {
+  const [old, fresh] = [new Replica('A'), new Replica('B')];
+  const fields = manyFields(1000);
+  old.write(fields, 'first');
+  const snapshot = old.state.clone();
+  for (const field of fields.slice(0, 3)) fresh.apply(wire(old.write([field], 'later')));
+  const lookups = t.mock.method(KeyState.prototype, 'find').mock;
+  const dotChecks = t.mock.method(Context.prototype, 'has').mock;
+
+  const all = old.state.clone();
+  joinInto(all, fresh.state);
+  assert.ok(dotChecks.callCount() < 50, `${dotChecks.callCount()} dots were checked by a state that lacks nothing`);
+  joinInto(fresh.state, snapshot);
+  assert.ok(lookups.callCount() < 50, `${lookups.callCount()} entries were looked up`);
+  for (const state of [all, fresh.state]) assert.equal(fingerprint(state), fingerprint(old.state));
 });
