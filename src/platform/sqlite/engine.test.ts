@@ -20,7 +20,9 @@ import { readRange } from '../../store/disk/pages.ts';
 import { DiskReserve } from '../os/disk-reserve.ts';
 import { DiskRoom } from './disk-room.ts';
 import { SqliteEngine } from './engine.ts';
+import { Handle } from './files.ts';
 import { sqliteDriver } from './libraries.ts';
+import { DATA_SCHEMA, READ_DUE } from './rows.ts';
 import { valuesFor } from './thread.ts';
 
 const MB = 1024 * 1024;
@@ -391,6 +393,18 @@ test('a range is in order, stays within its bounds, and never splits a place', a
     assert.equal(new Set(seen).size, 32);
   }
   await engine.close();
+});
+
+test('a page of expired keys begins where the last one has ended, without passing the earlier rows', async () => {
+  const file = new Handle(path.join(base, 'plan.db'));
+  await file.open('writer');
+  await file.exec(DATA_SCHEMA);
+  const plan = await file.all<{ detail: string }>(`EXPLAIN QUERY PLAN ${READ_DUE}`, 1, 0, 0, Buffer.alloc(0), 2, 1);
+  await file.close();
+  assert.match(
+    plan.map(({ detail }) => detail).join(),
+    /^SEARCH .* keys_deadline \(\(deadline,db,pos,key\)>[^,]*(,\?)+\) AND deadline<\?\)$/,
+  );
 });
 
 test('expired keys are found, earliest deadline first', async () => {

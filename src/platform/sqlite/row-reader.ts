@@ -11,6 +11,7 @@ import {
   keysIn,
   namesIn,
   type Query,
+  READ_DUE,
   READ_ENTRIES,
   READ_FIRST,
   READ_LAST,
@@ -129,13 +130,12 @@ export abstract class RowReader {
 
   async due(until: number, limit: number, after: DueRow | null = null): Promise<DueRow[]> {
     const rows = await this.reader.all<{ db: number; pos: number; key: Buffer; deadline: number }>(
-      `SELECT db, pos, key, deadline FROM keys WHERE deadline > 0 AND deadline <= ?
-        AND (deadline, db, pos, key) > (?, ?, ?, ?) ORDER BY deadline, db, pos, key LIMIT ?`,
-      until,
+      READ_DUE,
       after?.deadline ?? 0,
       after?.db ?? 0,
       after?.pos ?? 0,
       Buffer.from(after?.key ?? '', 'latin1'),
+      until,
       limit,
     );
     return rows.map((r) => ({ ...r, key: r.key.latin1Slice() }));

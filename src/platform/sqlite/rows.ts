@@ -369,6 +369,15 @@ export const READ_NAMES = `SELECT CAST(group_concat(printf('%016d%010d', pos, le
     AND pos <= (SELECT max(pos) FROM (SELECT pos FROM keys WHERE db = ?1 AND pos >= ?2 AND pos < ?3 ORDER BY pos LIMIT ?4))
     ORDER BY pos LIMIT -1)`;
 
+/**
+ * Reads a page of the rows with expired parts. The parameters are the last row of the previous page, the time, and the
+ * number of rows. The partial index requires `deadline > 0`. That term stands last, because SQLite searches the index by
+ * the first lower bound, and would otherwise pass all earlier pages again.
+ */
+export const READ_DUE = `SELECT db, pos, key, deadline FROM keys
+  WHERE (deadline, db, pos, key) > (?, ?, ?, ?) AND deadline <= ? AND deadline > 0
+  ORDER BY deadline, db, pos, key LIMIT ?`;
+
 export function namesIn(bytes: Buffer): RowName[] {
   const rows: RowName[] = [];
   let at = 0;
