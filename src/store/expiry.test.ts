@@ -13,6 +13,7 @@ import { QuietLog } from '../sim/world/quiet-log.ts';
 import { SeededRandom } from '../sim/world/random.ts';
 import { VirtualTime } from '../sim/world/time.ts';
 import { MemoryEngine } from './engine/memory-engine.ts';
+import { RECHECKS_PER_SECOND } from './expiry.ts';
 import type { Store } from './store.ts';
 import { CollectionChange } from './write/collection-change.ts';
 
@@ -249,4 +250,23 @@ test('a damaged row does not stop the expiry of the other keys on disk', async (
   await time.advance(7000 + SOON_MS);
   assert.equal(store.trouble, 'the key "key:0" is damaged on disk');
   assert.equal(store.keys.stats.expired, 3000);
+});
+
+longTest('keys that wait for their coordinator are checked at a limited rate, and go when they may', async () => {
+  const node = await Node.open();
+  const { keys } = node.store;
+  const count = 3 * RECHECKS_PER_SECOND;
+  node.beBusy();
+  keys.mayRemove = () => false;
+  for (let i = 0; i < count; i++) node.set(`k${i}`, 1000);
+  const pass = (ms: number) => node.time.until(node.time.sleep(ms), 2 * ms);
+  await pass(2000);
+  let checks = 0;
+  keys.mayRemove = () => ++checks < 0;
+  const seconds = 6;
+  await pass(1000 * seconds);
+  assert.ok(checks > count && checks <= (seconds + 1) * RECHECKS_PER_SECOND, `${checks} checks`);
+  keys.mayRemove = () => true;
+  await pass(1000 * seconds);
+  assert.equal(node.db.keys, 0);
 });

@@ -55,6 +55,8 @@ const AGAIN_MS = 1000;
 /** The wait grows to the key's overdue time divided by `AGAIN_SHARE`, up to `MAX_AGAIN_MS`. */
 const AGAIN_SHARE = 16;
 const MAX_AGAIN_MS = 30_000;
+/** Within `MAX_AGAIN_MS`, such checks are also spread out to this many a second. */
+export const RECHECKS_PER_SECOND = 50_000;
 /**
  * Between two passes over the rows on disk, expiry waits `PASS_MS`, or `PASS_REST` times as long as the last pass took.
  */
@@ -81,6 +83,8 @@ export class Expiry {
   private nextPassMs = 0;
   /** The latest time for which the next check of any overdue key is scheduled. */
   private lastCheckAt = 0;
+  /** The time up to which the scheduled checks use up `RECHECKS_PER_SECOND`. */
+  private bookedUntil = 0;
   /** The expiry time up to which the passes over the rows have sent keyspace notifications. */
   private announcedUpTo = 0;
   /** A hash that had more expired fields than one step removes. The next step continues with it. */
@@ -227,11 +231,15 @@ export class Expiry {
 
   /**
    * Returns the time of the next check of a key that has been removable since `since`. The wait grows with the key's
-   * overdue time, because millions of keys may be waiting for an unreachable member.
+   * overdue time and with the number of waiting keys. Millions may be waiting for an unreachable member, or for their
+   * coordinator, which removes them only as fast as this node has time to follow.
    */
   private nextCheckTime(since: number): number {
     const overdueMs = this.keys.time.certainUpTo() - since;
-    const at = this.keys.scope.now + Math.min(MAX_AGAIN_MS, Math.max(AGAIN_MS, overdueMs / AGAIN_SHARE));
+    const { now } = this.keys.scope;
+    const latest = now + MAX_AGAIN_MS;
+    this.bookedUntil = Math.min(latest, Math.max(now, this.bookedUntil) + 1000 / RECHECKS_PER_SECOND);
+    const at = Math.min(latest, Math.max(now + AGAIN_MS, now + overdueMs / AGAIN_SHARE, this.bookedUntil));
     this.lastCheckAt = Math.max(this.lastCheckAt, at);
     return at;
   }
