@@ -11,14 +11,15 @@
  *   npm run bench:size -- --timeout 3600          the seconds that a step may take (default 1800)
  *   npm run bench:size -- --logs DIR              writes what the servers have printed into DIR
  *
- * The steps run on a copy of the filled cluster. A step that fails, or finds false data, ends the run with exit code 1.
+ * The steps run on a copy of the filled cluster. After a step that fails the run goes on, and exits with 1 at its end.
+ * A timeout ends it at once, and so does false data after a step.
  */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { freshDirectory, temporaryDirectory } from '../compat-tests/harness/directories.ts';
 import { ManualScope } from '../compat-tests/harness/scope.ts';
-import { arrival } from '../compat-tests/harness/waiting.ts';
+import { arrival, reasonOf } from '../compat-tests/harness/waiting.ts';
 import { checkData, fill, type Shape, shapeOf } from './bench/size/data.ts';
 import { Load } from './bench/size/load.ts';
 import { COLUMNS, cellsOf, checkValues, detailsOf, inSeconds, measure } from './bench/size/meter.ts';
@@ -154,11 +155,17 @@ async function measureSize(keys: number): Promise<Map<string, string[]>> {
     arrival(`the step ${name}`, work, timeoutMs).finally(() => flags.logs && run.saveLogs(flags.logs, name));
   try {
     await limited('start', run.start());
-    for (const [name, step] of steps)
-      await limited(
-        name,
-        step.run(run).then(() => run.check()),
-      );
+    for (const [name, step] of steps) {
+      const report = (error: unknown) => {
+        console.log(`the step ${name} has failed: ${reasonOf(error)}`);
+        process.exitCode = 1;
+      };
+      const checked = step
+        .run(run)
+        .catch(report)
+        .then(() => run.check());
+      await limited(name, checked);
+    }
   } finally {
     await scope.end();
   }
@@ -168,6 +175,7 @@ async function measureSize(keys: number): Promise<Map<string, string[]>> {
 console.log(machine());
 const results: Map<string, string[]>[] = [];
 for (const keys of sizes) results.push(await measureSize(keys));
+if (process.exitCode === 1) process.exit();
 const table = markdown(
   [...results[0].keys()].map((name) => [name, ...results.flatMap((rows) => rows.get(name)!)]),
   [`${machine()}; one run`],
