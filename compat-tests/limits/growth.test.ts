@@ -33,23 +33,23 @@ const withLong = (rows: Structure[], long: string) =>
 
 /** Makes a server collect all its garbage at SIGUSR2. The sweeping of one collection ends with the next. */
 const COLLECTOR = `
-  import { setFlagsFromString } from 'node:v8';
   let count = 0;
   process.on('SIGUSR2', () => {
-    setFlagsFromString('--optimize-for-size');
     gc();
     gc();
-    setFlagsFromString('--no-optimize-for-size');
     console.log('collection ' + ++count + ' has ended');
   });`;
 
 /**
  * The options of a server whose memory is measured. A large young generation would add memory that depends on the speed
- * of the load. V8's compiler threads would hold up to 10 MB after the start, and return them at any moment.
+ * of the load. V8's compiler threads would hold up to 10 MB after the start, and return them at any moment. Its
+ * collector's threads would fall behind on a busy machine, and it would keep empty pages unless it saves memory.
  */
 const MEASURED = [
   '--max-semi-space-size=2',
   '--no-concurrent-recompilation',
+  '--single-threaded-gc',
+  '--optimize-for-size',
   '--expose-gc',
   `--import=data:text/javascript,${encodeURIComponent(COLLECTOR)}`,
 ];
@@ -74,18 +74,20 @@ for (const structure of withLong(
     const command = [process.execPath, ...MEASURED, SERVER];
     const node = await startNode(t, { mode: 'process', command, metrics: true, directives: { engine: 'memory' } });
     const growth = await Growth.begin(t, node.port, structure);
-    let collections = 0;
-    /** Grows to this many items, and measures without garbage, whose amount depends on when V8 has last collected. */
-    const measure = async (count: number) => {
-      assert.equal(await growth.growTo(count), null);
-      node.child.signal('SIGUSR2');
-      await node.child.printed(`collection ${++collections} has ended`);
+    let tenths = 0;
+    /** Grows by tenths, and collects the garbage of each, whose amount would depend on when V8 has last collected. */
+    const measure = async (upToTenths: number) => {
+      while (tenths < upToTenths) {
+        assert.equal(await growth.growTo(Math.floor((structure.count * ++tenths) / 10)), null);
+        node.child.signal('SIGUSR2');
+        await node.child.printed(`collection ${tenths} has ended`);
+      }
       const used = Number((await info(growth.other, 'memory')).get('used_memory'));
       return { used, resident: node.child.rss(), scrapeMs: await leastScrapeTime(node) };
     };
     // The first items also make the server compile its code.
-    const before = await measure(Math.floor(structure.count / 10));
-    const after = await measure(structure.count);
+    const before = await measure(1);
+    const after = await measure(10);
     const [counted, real] = [(after.used - before.used) / MB, (after.resident - before.resident) / MB];
     const figures = `used_memory has grown by ${counted.toFixed(1)} MB, and the process by ${real.toFixed(1)} MB`;
     t.diagnostic(figures);
