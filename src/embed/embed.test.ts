@@ -172,7 +172,7 @@ test('a cluster is ready when it is told to be', async (t) => {
   assert.deepEqual(await Promise.all(clients.map((redis) => redis.get('k'))), ['v', 'v', 'v']);
 });
 
-longTest('a cut separates the nodes, whoever is started within it, until it is healed', async (t) => {
+test('a cut separates the nodes, whoever is started within it, until it is healed', async (t) => {
   const clients = cluster.nodes.map((node) => connect(t, node));
   cluster.cut([0], [1, 2]);
   await cluster.settled();
