@@ -5,7 +5,7 @@
  */
 
 import assert from 'node:assert/strict';
-import { effort, longTest } from '../../src/sim/effort.ts';
+import { effort, laterTest, longTest, tiers } from '../../src/sim/effort.ts';
 import type { ProcessCluster } from '../harness/cluster.ts';
 import { Pipeline } from '../harness/pipeline.ts';
 import { AS_REDIS_8, startNodes } from '../harness/start.ts';
@@ -68,11 +68,12 @@ async function join(cluster: ProcessCluster, keys: number, restMs: number): Prom
   assert.deepEqual([...wrong], []);
 }
 
-for (const { partitions, keys, restMs } of [
-  { partitions: 32, keys: 600, restMs: 150 },
-  { partitions: 1024, keys: effort(12_000, 60_000), restMs: effort(150, 0) },
-])
-  longTest(`no command fails, and nothing is lost, while a fourth node joins: ${partitions} partitions`, async (t) => {
+for (const { partitions, keys, restMs } of tiers(
+  [],
+  [{ partitions: 32, keys: 600, restMs: 150 }],
+  [{ partitions: 1024, keys: effort(12_000, 60_000), restMs: effort(150, 0) }],
+))
+  laterTest(`no command fails, and nothing is lost, while a fourth node joins: ${partitions} partitions`, async (t) => {
     const cluster = await startNodes(t, {
       count: 3,
       mode: 'process',

@@ -2,19 +2,19 @@
 /** More commands than a cluster can run: they wait unread, and none is refused, sent again or run twice. */
 
 import assert from 'node:assert/strict';
-import { longTest } from '../../src/sim/effort.ts';
+import { laterTest, tiers } from '../../src/sim/effort.ts';
 import { Pipeline } from '../harness/pipeline.ts';
 import { sharedNodes } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
 
 const CLIENTS = 48;
 /** Commands that each client sends without waiting for a reply: more than a node takes at once, or work for seconds. */
-const EACH = [400, 4000];
+const EACH = tiers([], [400], [4000]);
 
 const threeNodes = sharedNodes({ count: 3, mode: 'process' });
 
 for (const each of EACH)
-  longTest(`${CLIENTS * each} commands at once are all answered, in order, and each runs once`, async () => {
+  laterTest(`${CLIENTS * each} commands at once are all answered, in order, and each runs once`, async () => {
     const { nodes } = await threeNodes();
     const clients = await Promise.all(
       Array.from({ length: CLIENTS }, (_, i) => Pipeline.connect(nodes[i % nodes.length].port)),

@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict';
 import { existsSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { longTest, test } from '../../src/sim/effort.ts';
+import { laterTest, longTest, test, tiers } from '../../src/sim/effort.ts';
 import { varied } from '../../src/sim/world/random.ts';
 import type { TestNode } from '../harness/node.ts';
 import { info, Pipeline, sendAll } from '../harness/pipeline.ts';
@@ -191,8 +191,8 @@ function leaveFree(disk: string, bytes: number): void {
   writeFileSync(join(disk, 'ballast'), Buffer.alloc(bavail * bsize - bytes));
 }
 
-for (const removal of [['FLUSHALL'], ['FLUSHDB'], ['DEL', 'hash']])
-  longTest(`${removal[0]} ends a full disk, although its rows are larger than the free space`, { skip }, async (t) => {
+for (const removal of tiers([], [['FLUSHALL'], ['DEL', 'hash']], [['FLUSHDB']]))
+  laterTest(`${removal[0]} ends a full disk, although its rows are larger than the free space`, { skip }, async (t) => {
     const disk = smallDisk(t, DISK_MB);
     const server = await startOn(t, join(disk, 'data'));
     const other = await pipelineTo(t, server);

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 import { checkConvergence } from '../checkers/convergence.ts';
 import { withShare } from '../clients/workload.ts';
 import { SimCluster } from '../cluster.ts';
-import { cases, laterTest, longTest, scaledTest, seeds, test, tiers } from '../effort.ts';
+import { cases, laterTest, longTest, releaseTest, scaledTest, seeds, test, tiers } from '../effort.ts';
 import { FAULTS, type Fault, USUAL_FAULTS } from '../faults/nemesis.ts';
 import { Scene } from '../scene.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
@@ -104,7 +104,7 @@ longTest(
   },
 );
 
-longTest('a crowd at few keys, with pipelines, while nodes are slow or stall', async () => {
+releaseTest('a crowd at few keys, with pipelines, while nodes are slow or stall', async () => {
   const workload = { clients: 10, thinkMs: 8, hotShare: 0.9, coldKeys: 6, direct: 0, bursts: 0.5 };
   for (const seed of seeds(0, 2)) {
     const result = await runSeed({ seed, nodes: 3, seconds: 6, faults: ['slow', 'pause'], workload });
@@ -122,8 +122,8 @@ longTest('3 nodes, nothing wrong: fields count exactly, and every element is the
   assert.ok(judged('pushes') > 100 && judged('increments') > 100);
 });
 
-for (const faults of [['kill', 'power'], ['cut'], ['pause', 'slow'], ['join', 'leave']] as const)
-  longTest(`collections, while there is ${faults.join(', ')}`, async () => {
+for (const faults of tiers<Fault[]>([], [['kill', 'power']], [['cut'], ['pause', 'slow'], ['join', 'leave']]))
+  laterTest(`collections, while there is ${faults.join(', ')}`, async () => {
     for (const seed of seeds(0, 1)) {
       const result = await runSeed({ seed, nodes: 4, seconds: 6, faults: [...faults], workload: COLLECTIONS });
       assert.ok(result.passed, explain(result));
@@ -162,8 +162,8 @@ for (const faults of cases<Fault[]>([['pause', 'slow']], [[], ['kill'], ['cut']]
 /** Commands over keys of several coordinators, and single ones on the same keys. */
 const FAMILIES = { classes: { m: 60, r: 20, c: 10 }, direct: 0 };
 
-for (const nodes of [3, 5])
-  longTest(`${nodes} nodes, nothing wrong: commands over several keys are isolated`, async () => {
+for (const nodes of tiers([], [3], [5]))
+  laterTest(`${nodes} nodes, nothing wrong: commands over several keys are isolated`, async () => {
     const result = await runSeed({ seed: nodes, nodes, seconds: 4, faults: [], workload: FAMILIES });
     assert.ok(result.passed, explain(result));
     const isolation = result.verdicts.find((v) => v.checker === 'isolation when calm')!;
@@ -180,8 +180,8 @@ longTest('commands over several keys, while nodes are cut off, stall and die', a
 /** Transactions and scripts that move amounts between accounts of several coordinators, or look at all of them. */
 const TRANSFERS = { classes: { t: 60, r: 20, c: 10 }, direct: 0 };
 
-for (const nodes of [3, 5])
-  longTest(
+for (const nodes of tiers([], [3], [5]))
+  laterTest(
     `${nodes} nodes, nothing wrong: transactions and scripts are isolated, and each look finds the same sum`,
     async () => {
       const result = await runSeed({ seed: nodes, nodes, seconds: 4, faults: [], workload: TRANSFERS });
@@ -216,8 +216,8 @@ const NEWS_RUNS = [
   [['cut', 'slow'], 3, 5],
 ] as const;
 
-for (const [faults, seed, nodes] of NEWS_RUNS)
-  longTest(
+for (const [faults, seed, nodes] of tiers([], NEWS_RUNS.slice(0, 1), NEWS_RUNS.slice(1)))
+  laterTest(
     `${nodes} nodes, ${faults.join(', ') || 'nothing wrong'}: whoever hears of a write can read it, and hears all in order`,
     async () => {
       const result = await runSeed({ seed, nodes, seconds: 3, faults: [...faults], workload: NEWS });

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { problemsOf } from '../../checkers/verdict.ts';
-import { cases, longTest, scaled, scaledTest, seeds } from '../../effort.ts';
+import { cases, longTest, releaseTest, scaled, scaledTest, seeds } from '../../effort.ts';
 import { drawPlan, type Wishes } from '../../runs/plan.ts';
 import { runSeed } from '../../runs/run.ts';
 
@@ -30,7 +30,7 @@ for (const nodes of cases([3], [1, 5]))
   );
 
 for (const seed of seeds(0, 5, 200))
-  scaledTest(`the plan of seed ${seed} passes`, async () => void (await play(seed, {})));
+  (seed <= 2 ? longTest : releaseTest)(`the plan of seed ${seed} passes`, async () => void (await play(seed, {})));
 
 longTest('a run goes on when a site is destroyed between two steps of the client that changes site', async () => {
   const { verdicts } = await runSeed(drawPlan(7403020, { faults: ['site-lost'] }));

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { SimCluster } from '../../cluster.ts';
-import { cases, longTest, scaledTest, test } from '../../effort.ts';
+import { laterTest, longTest, test, tiers } from '../../effort.ts';
 
 const MB = 1024 * 1024;
 const TEXT = 'x'.repeat(1000);
@@ -49,16 +49,16 @@ const ON_THE_HEAP: Record<string, (key: string) => (string | number)[]> = {
   'hashes with TTLs of fields': (key) => ['HSETEX', key, 'EX', 9000, 'FIELDS', 10, ...LARGE],
 };
 
-for (const [nodes, policy, kind] of cases<[number, string, string]>(
+for (const [nodes, policy, kind] of tiers<[number, string, string]>(
   [],
   [
     [1, 'allkeys-lru', 'large hashes'],
-    [3, 'allkeys-lru', 'large hashes'],
     [1, 'volatile-lru', 'large lists'],
     [3, 'allkeys-lfu', 'hashes with TTLs of fields'],
   ],
+  [[3, 'allkeys-lru', 'large hashes']],
 ))
-  scaledTest(`${policy} on ${nodes}: ${kind} that fill the heap are evicted, and no other key is`, () =>
+  laterTest(`${policy} on ${nodes}: ${kind} that fill the heap are evicted, and no other key is`, () =>
     onCache({ nodes, policy, heapBytes: 2 * MB }, async ({ time }, ask) => {
       const write = async (key: string) => {
         await ask(...ON_THE_HEAP[kind](key));
