@@ -83,7 +83,9 @@ longTest('a coordinator whose disk hangs before it serves hands over too', () =>
     await s.call(well, 'SET', 'balance:a', 1);
     sick.disk.hang = { parts: ['journal'], onlySyncs: true };
     // A store that may be incomplete is compared and fsynced under a new ballot, before the node serves again.
+    // That happens if the node has already passed the group on once.
     s.groupAt(sick).log.doubt();
+    s.groupAt(sick).passedOnAt = s.groupAt(sick).log.gaps;
     await s.time.sleep(500);
     assert.equal(s.groupAt(sick).coordinator?.phase, 'preparing');
     assert.ok((await s.msUntilWritable(well)) < 3000);

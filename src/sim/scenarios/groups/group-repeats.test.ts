@@ -295,6 +295,10 @@ longTest('a voter that has missed settled entries has a gap, and runs no repeat'
     const { log } = s.groupAt(s.third);
     const { last } = log;
     await s.time.waitFor('the entry is settled', () => log.head.first > last + 1, 1000, 1);
+    // The sender knows of no whole voter, so it keeps the group and catches up by itself.
+    const { voterDisks } = s.groupAt(s.sender);
+    const reportOf = voterDisks.of.bind(voterDisks);
+    voterDisks.of = (id) => ({ ...reportOf(id), isWhole: false });
     await s.failOver(s.sender);
     const [reply] = await replies;
     assert.equal(await s.counter(), '1');
