@@ -95,14 +95,19 @@ class Lanes {
     }
   }
 
-  /** Takes files from the queue, and runs them in one process. After a failure the next file gets a new process. */
-  async together(queue: TestFile[], isSimulated: boolean, hasLowPriority = false): Promise<void> {
+  /**
+   * Takes files from the queue, and runs them in one process. After a failure the next file gets a new process.
+   * @param yieldsUntil the process has a low priority until this resolves
+   */
+  async together(queue: TestFile[], isSimulated: boolean, yieldsUntil?: Promise<unknown>): Promise<void> {
     const common = this.argsOf('scripts/test/shared-process.ts', ['untracked', 'fixed-seed']);
     const args = isSimulated ? [...SIMULATOR_FLAGS, ...common] : [...REAL_TIME_FLAGS, ...common, '--suites'];
     const node = (isSimulated && process.env['SIMULATOR_NODE']) || undefined;
     const env = isSimulated ? SIMULATOR_ENVIRONMENT : {};
+    const hasLowPriority = yieldsUntil !== undefined;
     while (queue.length > 0) {
       const shared = new TestProcess(args, { hasLowPriority, timeoutMs: 2 * this.timeoutMs, node, env });
+      void yieldsUntil?.then(() => shared.raisePriority());
       let file: TestFile;
       let result: Result;
       do {
@@ -128,10 +133,10 @@ export async function runFiles(files: readonly TestFile[], options: RunOptions, 
   const shared = queueOf('shared');
   const apart = queueOf('process');
   const hasRealTime = shared.length + apart.length > 0;
-  await Promise.all([
-    lanes.together(simulated, true, hasRealTime),
-    lanes.together(simulated, true, hasRealTime),
+  const realTime = Promise.all([
     lanes.together(shared, false).then(() => lanes.apart(apart)),
     lanes.apart(apart).then(() => lanes.together(shared, false)),
   ]);
+  const simulate = () => lanes.together(simulated, true, hasRealTime ? realTime : undefined);
+  await Promise.all([realTime, simulate(), simulate()]);
 }

@@ -57,6 +57,15 @@ export class TestProcess {
     });
   }
 
+  /** Gives the process the usual priority again. Most systems allow that only for root, so it may have no effect. */
+  raisePriority(): void {
+    try {
+      if (!this.hasEnded) os.setPriority(this.child.pid!, os.getPriority());
+    } catch {
+      // The files only take longer on a busy machine.
+    }
+  }
+
   /** Runs a file in a shared process. */
   async run(file: string): Promise<Result> {
     this.child.stdin.write(`${file}\n`);
