@@ -44,7 +44,8 @@ async function make(changes = {}) {
     return done;
   };
   await periods(1);
-  return { time, clients, scheduler, periods, employ, ...scheduler.tasks };
+  const compute = (ms: number) => void (busyUntil = monotonic() + ms);
+  return { time, clients, scheduler, periods, employ, compute, ...scheduler.tasks };
 }
 
 function assertNear(found: number, expected: number): void {
@@ -62,6 +63,20 @@ test('without clients, and with a ceiling of 0, nothing rests', async () => {
     assertNear(done.ms, 2000);
     assert.deepEqual([done.longestMs, scheduler.restedMs, disk.pieceOf(2048)], [sliceMs, 0, 2048]);
   }
+});
+
+test('without clients, pieces that wait for nothing let the event loop turn after each slice', async () => {
+  const { time, periods, compute, handoff } = await make({ perMs: 0 });
+  const piecesAt = new Map<number, number>();
+  const piece = async () => {
+    compute(1);
+    piecesAt.set(time.monotonic(), (piecesAt.get(time.monotonic()) ?? 0) + 1);
+  };
+  void (async () => {
+    for (let i = 0; i < 10 * LONG_SLICE_MS; i++) await handoff.runPiece(piece);
+  })();
+  await periods(1);
+  assert.deepEqual([...piecesAt.values()], new Array(10).fill(LONG_SLICE_MS));
 });
 
 test('with clients a slice is a millisecond, and the tasks divide the share', async () => {

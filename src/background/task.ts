@@ -99,7 +99,8 @@ export class Task {
 
   /** Runs asynchronous work and charges its duration to the task. Concurrent pieces are each charged in full. */
   async runPiece<T>(work: () => Promise<T>): Promise<T> {
-    if (this.allowance.isAsked) await this.turn();
+    // A piece may find all that it needs in memory, and a run of such pieces would never let a heartbeat through.
+    if (this.allowance.isAsked || this.mustYield()) await this.turn();
     const began = this.clock.monotonic();
     try {
       return await work();
