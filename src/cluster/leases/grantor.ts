@@ -9,7 +9,8 @@ import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { headOf, isOversized, OVERSIZED, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import type { StoredKey } from '../../store/memory/stored-key.ts';
+import type { Keyspace } from '../../store/keyspace/keyspace.ts';
+import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { LEASE_GRANTED, PINNED, RECALL } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { type Delta, deltaSince, isLong, wholeDelta } from '../replication/delta.ts';
@@ -32,6 +33,7 @@ import {
   readEncodings,
   sendTo,
   setEncodings,
+  waitForSync,
 } from './protocol.ts';
 
 /** The most leases that a node has granted or queued at one time. Further transactions must try again later. */
@@ -146,6 +148,7 @@ export class LeaseGrantor {
       if (pendingWrites !== null) await pendingWrites;
       if (claim.isOver) return;
     }
+    if (grant.extraMs > 0) await waitForSync(this.deps, claim.places, grant.extraMs);
     for (let at = 0; at < claim.places.length; at += READS_AT_ONCE.value) {
       const batch = claim.places.slice(at, at + READS_AT_ONCE.cap(claim.places.length - at));
       const unsure = batch.filter((place) => !isInSync(keys.partitionOf(place.slot)));
@@ -162,7 +165,7 @@ export class LeaseGrantor {
     // Send this tick's writes first. The holder must not see a write in the grant before the write itself arrives.
     flush();
     const encodings = claim.places.map((place) => keys.encodingFlags(place));
-    const lacking = claim.places.map((place, i) => missingStateOf(headOf(keys, place), grant.holderContexts[i]));
+    const lacking = claim.places.map((place, i) => missingStateOf(keys, place, grant.holderContexts[i]));
     const w = new ByteWriter(1024);
     w.u53(grant.number);
     w.u8(GRANTED);
@@ -208,6 +211,7 @@ export class LeaseGrantor {
     for (const [i, place] of claim.places.entries()) {
       const seen = holderContexts[i];
       while (!keys.isKnown(place.db, place.key, place.slot)) await store.keyCache.load([withoutLeaves(place)]);
+      if (hasContext(keys, place, seen)) continue;
       const stored = headOf(keys, place);
       if (!isLong(stored) || deltaSince(stored, seen) !== null) continue;
       const sentContext = stored!.context();
@@ -290,9 +294,17 @@ export class LeaseGrantor {
   }
 }
 
+/** Returns true if this node's copy of a key has this context. A packed key stays packed. */
+function hasContext(keys: Keyspace, place: KeyPlace, context: Context): boolean {
+  const address = keys.packed.findKey(place.db.index, place.key);
+  const hash = address !== NOT_PACKED ? keys.packed.contextHash(address) : headOf(keys, place)?.contextHash();
+  return (hash ?? 0) === context.hash();
+}
+
 /** Returns what a lease holder with the given context lacks of a key, or null if both nodes have the same context. */
-function missingStateOf(stored: StoredKey | null, theirs: Context): Delta | null {
-  if ((stored?.contextHash() ?? 0) === theirs.hash()) return null;
+function missingStateOf(keys: Keyspace, place: KeyPlace, theirs: Context): Delta | null {
+  if (hasContext(keys, place, theirs)) return null;
+  const stored = headOf(keys, place);
   return deltaSince(stored, theirs) ?? wholeDelta(stored);
 }
 

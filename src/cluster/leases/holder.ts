@@ -9,7 +9,7 @@ import { hlcOfMs } from '../../causality/clock.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { decodeState } from '../../crdt/state/encoding.ts';
-import { headOf, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
+import { contextOf, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { PART_BYTES } from '../bus/fragments.ts';
 import { ASK_LEASE, PIN, RETURN } from '../bus/messages.ts';
@@ -35,7 +35,10 @@ import {
   readEncodings,
   sendTo,
   setEncodings,
+  waitForSync,
 } from './protocol.ts';
+
+const NOTHING_SEEN = new Context();
 
 export class LeaseHolder {
   private readonly transactions = new Map<number, LeaseRequest>();
@@ -74,17 +77,19 @@ export class LeaseHolder {
     const begin = () => {
       if (request.isOver) return;
       // A full cache would unload the keys while the grantors respond, and the command would start over for ever.
-      request.allowUnloading = keyCache.pin(all);
+      request.allowUnloading = keyCache.pin(all.filter(({ db, key, slot }) => keys.shard(db, slot).has(key)));
       this.askGrantors(request);
     };
     // Load keys from disk first. The request needs their contexts, and a later load would keep the other keys locked.
     if (all.every(({ db, key, slot }) => keys.isResident(db, key, slot))) queueMicrotask(begin);
-    else this.load(all).then(begin, (error) => this.fail(request, error));
+    else this.load(plan, all).then(begin, (error) => this.fail(request, error));
   }
 
   /** Loads keys whole, except for oversized collections. The command itself loads the leaves that it needs of those. */
-  private async load(places: readonly KeyPlace[]): Promise<void> {
+  private async load(plan: LeasePlan, places: readonly KeyPlace[]): Promise<void> {
     const { keys, keyCache } = this.deps.store;
+    const check = plan.checkLoad?.(places.map(withoutLeaves));
+    if (check) await check;
     const cold = places.filter(({ db, key, slot }) => !keys.isKnown(db, key, slot));
     if (cold.length > 0) await keyCache.loadForUse(cold.map(withoutLeaves), true);
     const partial = places.filter((place) => keys.partialKeys.at(place) !== null && !isOversized(keys, place));
@@ -132,12 +137,12 @@ export class LeaseHolder {
     w.u53(request.number);
     w.u53(request.age);
     w.u8((pins ? PINS : 0) | HAS_CONTEXTS | (extraSeconds << FLAG_BITS));
-    for (const { db, key, slot } of places) {
+    for (const place of places) {
+      const { db, key, slot } = place;
       w.u8(db.index);
       w.str(key);
-      const stored = keys.isKnown(db, key, slot) ? headOf(keys, { db, key, slot }) : null;
-      const context = stored?.context() ?? new Context();
-      context.encode(w);
+      const context = keys.isKnown(db, key, slot) ? contextOf(keys, place) : null;
+      (context ?? NOTHING_SEEN).encode(w);
     }
     return sendTo(this.deps, peer, ASK_LEASE, w);
   }
@@ -241,6 +246,8 @@ export class LeaseHolder {
       }
       setEncodings(this.deps.store, places, encodings);
     }
+    if (request.extraMs > 0) await waitForSync(this.deps, request.plan.own, request.extraMs);
+    if (request.isOver) return;
     const places = request.plan.toRead(request.unleased);
     if (places.length > 0) await request.plan.read(places);
   }

@@ -31,6 +31,8 @@ export interface LeasePlan {
    * @param unleased the keys for which no lease was granted
    */
   readonly toRead: (unleased: readonly KeyPlace[]) => readonly KeyPlace[];
+  /** Is called with all keys before those on disk are loaded. If its result rejects, the attempt fails. */
+  readonly checkLoad?: (places: readonly KeyPlace[]) => Promise<void> | null;
   readonly read: (places: readonly KeyPlace[]) => Promise<unknown>;
 }
 

@@ -7,9 +7,11 @@ import { test } from 'node:test';
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { encodeState } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
+import type { Timers } from '../../ports/clock.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { CommandScope } from '../../store/keyspace/command-scope.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
+import { NOT_PACKED } from '../../store/memory/slab.ts';
 import type { Store } from '../../store/store.ts';
 import type { Link } from '../bus/link.ts';
 import * as m from '../bus/messages.ts';
@@ -79,6 +81,8 @@ class Node {
       partitionOf: (slot: number) => slot,
       isResident: () => true,
       isKnown: () => true,
+      packed: { findKey: () => NOT_PACKED },
+      shard: () => ({ has: () => true }),
       partialKeys: { at: () => null },
       scope: new CommandScope(),
       objectOf: (_: unknown, key: string) =>
@@ -97,6 +101,7 @@ class Node {
       self: name,
       peers: { commandTime: (x: number) => x },
       clock: { now: () => 1_700_000_000_000 + now, monotonic: () => now },
+      timers: {} as Timers,
       locks: this.locks,
       mayGrant: () => this.serves,
       isInSync: () => this.inSync,

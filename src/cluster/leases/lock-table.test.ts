@@ -134,3 +134,17 @@ test('nodes that lock in any order: every transaction has all its keys at last',
     { numRuns: 100 },
   );
 });
+
+test('a waiting claim is examined once when many of its keys are released', async (t) => {
+  const locks = new LockTable();
+  const log: string[] = [];
+  const [wide, blocker, next] = [claim(log, 1, 'abcdefgh'), claim(log, 2, 'z'), claim(log, 3, 'abcdefghz')];
+  for (const c of [wide, blocker, next]) locks.acquire(c);
+  const grant = t.mock.method(locks as unknown as { grant(claim: Claim): void }, 'grant');
+  locks.release(wide);
+  await soon();
+  assert.deepEqual([grant.mock.callCount(), next.isHeld], [1, false]);
+  locks.release(blocker);
+  await soon();
+  assert.ok(next.isHeld);
+});

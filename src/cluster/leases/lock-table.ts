@@ -22,6 +22,8 @@ export class Claim {
   /** The transaction's number at the node that runs it, which breaks any remaining tie. */
   readonly number: number;
   readonly places: readonly KeyPlace[];
+  /** The locks of these keys. Only the lock table uses the list. */
+  locks: readonly Lock[] = [];
   /** True once the claim has been granted its keys. */
   isHeld = false;
   /** True if the claim's command is about to run, so that an older claim can no longer take the keys away. */
@@ -55,12 +57,13 @@ export class Claim {
 }
 
 interface Lock {
+  readonly name: string;
   readonly slot: number;
   holder: Claim | null;
   /** The claims that wait for the key, oldest first. */
-  readonly queue: Claim[];
-  /** The callbacks of the ordinary commands that wait for the key. */
-  waiters: (() => void)[];
+  queue: readonly Claim[];
+  /** The callbacks of the ordinary commands that wait for the key, or null if there are none. */
+  waiters: (() => void)[] | null;
   /**
    * True if the transaction that has just released the key is also first in the queue, with a new claim. That claim
    * then goes ahead of the waiting commands.
@@ -68,7 +71,11 @@ interface Lock {
   hasHeir: boolean;
 }
 
+const NO_CLAIMS: readonly Claim[] = [];
+
 export const nameOf = ({ db, key }: KeyPlace) => `${db.index}:${key}`;
+
+const isUnused = ({ holder, queue, waiters }: Lock) => holder === null && queue.length === 0 && waiters === null;
 
 export class LockTable {
   /** The number of keys that are held. While it is 0, `isFree` needs no further lookup. */
@@ -76,7 +83,8 @@ export class LockTable {
   /** The number of held keys in each slot. */
   private readonly heldBySlot = new Uint32Array(SLOTS);
   private readonly locks = new Map<string, Lock>();
-  private readonly freed = new Set<string>();
+  /** The locks that were released while a command or another claim waits for them. */
+  private readonly freed = new Set<Lock>();
   private isScheduled = false;
 
   /** Returns true if no key of the slot is held. */
@@ -91,7 +99,7 @@ export class LockTable {
 
   /** Calls back when a key that is now held has been released. Another claim may hold the key again by then. */
   wait(place: KeyPlace, tell: () => void): void {
-    this.locks.get(nameOf(place))!.waiters.push(tell);
+    (this.locks.get(nameOf(place))!.waiters ??= []).push(tell);
   }
 
   /**
@@ -100,19 +108,22 @@ export class LockTable {
    */
   acquire(claim: Claim): void {
     const younger = new Set<Claim>();
-    for (const place of claim.places) {
+    // A claim may have a million keys, for most of which nobody else waits. These locks share one queue.
+    const alone = [claim];
+    claim.locks = claim.places.map((place) => {
       const name = nameOf(place);
       let lock = this.locks.get(name);
       if (lock === undefined) {
-        lock = { slot: place.slot, holder: null, queue: [], waiters: [], hasHeir: false };
+        lock = { name, slot: place.slot, holder: null, queue: NO_CLAIMS, waiters: null, hasHeir: false };
         this.locks.set(name, lock);
       }
       let at = lock.queue.length;
       while (at > 0 && claim.isOlderThan(lock.queue[at - 1])) at--;
-      lock.queue.splice(at, 0, claim);
+      lock.queue = lock.queue.length === 0 ? alone : lock.queue.toSpliced(at, 0, claim);
       const { holder } = lock;
       if (holder !== null && !holder.isPinned && claim.isOlderThan(holder)) younger.add(holder);
-    }
+      return lock;
+    });
     for (const other of younger) {
       this.release(other);
       other.onWounded();
@@ -125,16 +136,15 @@ export class LockTable {
   release(claim: Claim): void {
     if (claim.isOver) return;
     claim.isOver = true;
-    for (const place of claim.places) {
-      const name = nameOf(place);
-      const lock = this.locks.get(name)!;
+    for (const lock of claim.locks) {
       if (claim.isHeld) {
         lock.holder = null;
         lock.hasHeir = lock.queue.length > 0 && lock.queue[0].age === claim.age && lock.queue[0].by === claim.by;
         this.heldBySlot[lock.slot]--;
         this.lockCount--;
-      } else lock.queue.splice(lock.queue.indexOf(claim), 1);
-      this.freed.add(name);
+      } else lock.queue = lock.queue.filter((other) => other !== claim);
+      if (isUnused(lock)) this.locks.delete(lock.name);
+      else this.freed.add(lock);
     }
     this.schedule();
   }
@@ -145,22 +155,26 @@ export class LockTable {
    */
   private serveWaiters(): void {
     this.isScheduled = false;
-    const names = [...this.freed];
+    const freed = [...this.freed];
     this.freed.clear();
-    for (const name of names) {
-      const lock = this.locks.get(name);
-      if (lock === undefined || lock.holder !== null || lock.hasHeir) continue;
+    for (const lock of freed) {
       const { waiters } = lock;
-      lock.waiters = [];
+      if (waiters === null || lock.holder !== null || lock.hasHeir) continue;
+      lock.waiters = null;
       for (const tell of waiters) tell();
     }
-    for (const name of names) {
-      const lock = this.locks.get(name);
-      if (lock === undefined) continue;
-      if (lock.queue.length > 0) this.grant(lock.queue[0]);
-      if (lock.hasHeir && lock.holder === null) this.freed.add(name);
+    // A claim is examined once, and not for each of its keys, because that takes as long as it has keys.
+    const examined = new Set<Claim>();
+    for (const lock of freed) {
+      const [next] = lock.queue;
+      if (next !== undefined && !examined.has(next)) {
+        examined.add(next);
+        this.grant(next);
+      }
+      if (lock.hasHeir && lock.holder === null) this.freed.add(lock);
       lock.hasHeir = false;
-      if (lock.holder === null && lock.queue.length === 0 && lock.waiters.length === 0) this.locks.delete(name);
+      // The key may have a new lock by now.
+      if (isUnused(lock) && this.locks.get(lock.name) === lock) this.locks.delete(lock.name);
     }
     // If a renewed claim (`hasHeir`) still waits for other keys, the commands that it held back run in another pass.
     if (this.freed.size > 0) this.schedule();
@@ -174,10 +188,10 @@ export class LockTable {
 
   /** Gives a claim its keys if all are free and no older claim waits for one of them. */
   private grant(claim: Claim): void {
-    const locks = claim.places.map((p) => this.locks.get(nameOf(p))!);
+    const { locks } = claim;
     if (locks.some((lock) => lock.holder !== null || lock.queue[0] !== claim)) return;
     for (const lock of locks) {
-      lock.queue.shift();
+      lock.queue = lock.queue.length === 1 ? NO_CLAIMS : lock.queue.slice(1);
       lock.holder = claim;
       this.heldBySlot[lock.slot]++;
       this.lockCount++;

@@ -12,7 +12,7 @@
  * The encodings travel because the values alone do not show them.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import type { Clock } from '../../ports/clock.ts';
+import type { Clock, Timers } from '../../ports/clock.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -33,6 +33,10 @@ export const PINNED_MS = 3000;
 export const COMMIT_MS = 1500;
 /** How long a transaction waits for its leases to be granted, in ms. */
 export const ASK_MS = 1000;
+
+/** A transaction waits at most this share of its extra time for partitions to be in sync, and looks every few ms. */
+const SYNC_WAIT_SHARE = 1 / 10;
+const SYNC_LOOK_MS = 10;
 
 /** A flag of ASK_LEASE: the lease is pinned as soon as it is granted. */
 export const PINS = 1;
@@ -61,6 +65,7 @@ export interface LeasesDeps {
   self: string;
   peers: Pick<Peers, 'commandTime'>;
   clock: Clock;
+  timers: Timers;
   locks: LockTable;
   /** Returns true if this node may grant leases in the partition: it serves, and coordinates it as a home replica. */
   mayGrant(partition: number): boolean;
@@ -102,6 +107,17 @@ export function sendTo(deps: LeasesDeps, peer: Peer, kind: number, w: ByteWriter
 /** Suspends unloading for the next step of a transaction with many keys, which needs all of them in memory. */
 export function allowForManyKeys(store: Store, { extraMs }: { readonly extraMs: number }): void {
   if (extraMs > 0) store.keyCache.unloader.keepAll(extraMs);
+}
+
+/**
+ * Lets a transaction with many keys wait until this node is in sync with their partitions, for about as long as it
+ * would take to read each key from its replicas instead. Such a transaction stalls its nodes, which then doubt all
+ * their partitions, and one comparison with a peer usually ends that doubt.
+ */
+export async function waitForSync(deps: LeasesDeps, places: readonly KeyPlace[], extraMs: number): Promise<void> {
+  const partitions = [...new Set(places.map(({ slot }) => deps.store.keys.partitionOf(slot)))];
+  for (let ms = 0; ms < SYNC_WAIT_SHARE * extraMs && !partitions.every((p) => deps.isInSync(p)); ms += SYNC_LOOK_MS)
+    await new Promise<void>((resolve) => deps.timers.after(SYNC_LOOK_MS, resolve));
 }
 
 /** Reads the keys' flags for OBJECT ENCODING from the end of a message. The list is empty if the peer sent none. */

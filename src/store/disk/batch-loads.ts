@@ -5,14 +5,19 @@
  * Such work mostly needs only a key's *head*: its type, expiry time, causal context and checksum. The head of a large
  * collection is loaded without the leaves (`keyspace/partial-keys`), so the collection may be larger than memory.
  */
+import { INLINE_STATE_BYTES } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
+import type { Context } from '../../causality/context.ts';
 import type { Engine } from '../../ports/engine.ts';
 import { positionOf } from '../../ring/position.ts';
 import { type KeyPlace, NO_LEAVES } from '../keyspace/database.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
+import { NOT_PACKED } from '../memory/slab.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import { exceedsShare } from '../write/key-size-limit.ts';
+import { LEAST_LISTED_LEAVES } from './directory.ts';
 import type { KeyCache } from './key-cache.ts';
+import { leafSummaryOfRow } from './rows.ts';
 
 /** The parts of the store that this file uses. */
 interface Store {
@@ -29,6 +34,9 @@ export const BATCH_BYTES = tunable('load-batch-bytes', 4 * 1024 * 1024, 64);
  */
 const OVERSIZED_SHARE = 3 / 4;
 
+/** The most keys whose sizes one query reads. */
+const SIZED_KEYS = 4096;
+
 export const OVERSIZED = 'the repair of a collection needs all of it, and it is too large for the memory of this node';
 
 export function withoutLeaves({ db, key, slot }: KeyPlace): KeyPlace {
@@ -38,6 +46,17 @@ export function withoutLeaves({ db, key, slot }: KeyPlace): KeyPlace {
 /** Returns the object of a key whose head is in memory, like `Keyspace.objectOf`. Its leaves may be on disk. */
 export function headOf(keys: Keyspace, { db, key, slot }: KeyPlace): StoredKey | null {
   return keys.scope.withLeavesAtHand(() => keys.objectOf(db, key, slot));
+}
+
+/**
+ * Returns the causal context of a key whose head is in memory, or null if nothing is stored for the key. Unlike
+ * `headOf`, it leaves a packed key packed.
+ */
+export function contextOf(keys: Keyspace, place: KeyPlace): Context | null {
+  const address = keys.packed.findKey(place.db.index, place.key);
+  if (address === NOT_PACKED) return headOf(keys, place)?.context() ?? null;
+  keys.countRecordUse(address);
+  return keys.packed.context(address);
 }
 
 /** Returns true if the key's head is in memory, and its other leaves must not be loaded because it is oversized. */
@@ -69,6 +88,35 @@ export async function firstBatch({ keys, engine }: Store, places: readonly KeyPl
     count = Math.max(1, cold[fitting] ?? count);
   }
   return places.slice(0, count);
+}
+
+/**
+ * Returns true if the keys would take more than `maxBytes` once they are loaded, without reading their values. A large
+ * collection counts as empty if its place lists leaves. The result is false if the disk can't tell.
+ */
+export async function wouldExceed(store: Store, places: readonly KeyPlace[], maxBytes: number): Promise<boolean> {
+  const { keys, keyCache, engine } = store;
+  // The rows are outdated until the journal has been replayed.
+  if (engine.bytesAt === undefined || keys.partitionsToReplay > 0) return false;
+  const cold = places.filter(({ db, key, slot }) => !keys.isKnown(db, key, slot));
+  const counted = new Set<number>();
+  let bytes = keyCache.bytesOf(places);
+  try {
+    for (let at = 0; at < cold.length && bytes <= maxBytes; at += SIZED_KEYS) {
+      const some = cold.slice(at, at + SIZED_KEYS);
+      const rows = some.map(({ db, key, slot }): [number, number] => [db.index, positionOf(slot, key)]);
+      const sizes = await engine.bytesAt(rows);
+      const mayStayOnDisk = rows.filter((_, i) => some[i].leaves && sizes[i] > INLINE_STATE_BYTES.value);
+      for (const row of mayStayOnDisk.length > 0 ? await engine.load(mayStayOnDisk.flat()) : [])
+        if ((leafSummaryOfRow(row)?.count ?? 0) >= LEAST_LISTED_LEAVES.value) counted.add(row.pos);
+      for (const [i, [, pos]] of rows.entries())
+        if (sizes[i] > 0 && counted.size < counted.add(pos).size) bytes += sizes[i];
+    }
+  } catch {
+    // If the file is damaged, the load reports that.
+    return false;
+  }
+  return bytes > maxBytes;
 }
 
 /**

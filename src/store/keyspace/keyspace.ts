@@ -385,7 +385,8 @@ export class Keyspace {
    */
   isKnown(db: Database, key: string, slot: number): boolean {
     const shard = db.shards[this.currentSlot(key, slot) >> this.shift];
-    return shard.has(key) || shard.isKnownAbsent(key);
+    // A complete shard needs no lookup of the key.
+    return (shard.complete && shard.isKnownAbsent(key)) || shard.has(key) || shard.isKnownAbsent(key);
   }
 
   /**
