@@ -276,9 +276,25 @@ export class Undo {
       for (let c: UndoRecord | null = changes; c !== null; c = c.next) this.undoChange(c);
       return;
     }
-    for (const ofKey of byKey) rewind(keys, ofKey);
+    for (const ofKey of byKey) {
+      rewind(keys, ofKey);
+      this.compact(ofKey);
+    }
     dropWrites(journal.w, savepoint.offset);
     if (outbox !== null) outbox.count = savepoint.unsent;
+  }
+
+  /**
+   * Packs a rewound key again, and drops the entries that its undo records have decoded. Both take several times the
+   * memory of the packed key, so the undo of many deletions would otherwise exhaust the heap.
+   */
+  private compact(rewound: readonly UndoRecord[]): void {
+    const { keys } = this;
+    const { db, key, slot } = rewound[0].o;
+    for (const change of rewound) change.displaced = [];
+    const shard = keys.shard(keys.databases[db], slot);
+    const o = shard.objects.get(key);
+    if (o?.isBetterPacked) keys.residents.repack(shard, o);
   }
 
   /**
