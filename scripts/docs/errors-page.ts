@@ -25,6 +25,8 @@ const UNKNOWN = 'The outcome is unknown.';
 /** Stands for the limit in an error about memory, and is shown as `<n>`. */
 const SOME_MB = 987_654;
 const SOME_BYTES = SOME_MB * 2 ** 20;
+/** Stands for the name of such a limit. */
+const SOME_LIMIT = '<limit>' as errors.MemoryLimit;
 
 export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
   'The command may have taken effect': [
@@ -244,7 +246,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'Data is damaged',
       quotes: [
         'IOERR the key <key> is damaged on disk<reason>',
-        'IOERR the key could not be read from disk; see the server log',
+        errors.UNREADABLE,
         'IOERR <what is wrong with the data file>',
       ],
       advice: `A node replaces a [damaged key](../TROUBLE.md#damage) with the copy of another replica. If no replica has one,
@@ -358,13 +360,16 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'A script or transaction does too much',
       quotes: [
-        errors.writesTooMuch(SOME_BYTES),
-        'ERR the script needs too many keys that it does not name; pass them in KEYS',
-        'ERR the script took too long in code where it could not be paused, and was ended',
+        errors.writesTooMuch(SOME_BYTES, SOME_LIMIT),
+        errors.entryTooLarge(SOME_BYTES),
+        errors.scriptKeysTooLarge(SOME_BYTES, SOME_LIMIT),
+        errors.tooManyUnnamedKeys(SOME_BYTES),
+        errors.SCRIPT_TOO_LONG,
         'ERR <not enough memory> script: <name>',
       ],
       effect: 'Its writes are undone.',
-      advice: 'Split the work ([LIMITS.md](LIMITS.md#scripts-and-transactions)).',
+      advice:
+        'Split the work ([LIMITS.md](LIMITS.md#scripts-and-transactions)). The node that has run the script logs a limit on its keys, writes or time too.',
     },
     {
       title: 'A script or transaction lists keys too often',

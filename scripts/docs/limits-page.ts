@@ -252,15 +252,17 @@ const scripts = () => [
     ordinary one only before a script's first write or message, or if no other command of the transaction can write
     or publish. A script or transaction is also undone in these cases:`),
   list([
-    `It uses more than ${count(base.MAX_UNNAMED_KEYS)} keys that it has not named. A single node counts only those on
-      disk.`,
+    `The keys that it has not named outgrow the key budget. Each counts ${base.ADDED_KEY_BYTES} bytes and four times
+      its name. A single node and a group count only the keys on disk.`,
+    `Some of its keys are on disk, and their values together exceed the key budget, or in a group the load limit.`,
     `It writes and publishes more than the command limit, or its writes and their values outgrow the key budget. That
-      allows a script about 220,000 writes with 512 MB.`,
+      allows a script about 220,000 writes with 512 MB, and the deletion of a key counts as two.`,
     `It fetches more than ${count(base.MAX_SCRIPT_WAITS)} lists of keys, as for \`KEYS\`, from other nodes or from
       disk.`,
     `It crosses a [group's](../GROUPS.md) border, or is a transaction on a group and contains \`SELECT\`.`,
     `A script that has written or published runs for ${time(base.SCRIPT_OVERRUN_MS)} beyond \`busy-reply-threshold\`,
-      unless that is 0.`,
+      unless that is 0. In a cluster, a script with more than 20,000 writes is ended earlier, so that its undo ends before
+      the peers stop waiting. It has at least 7 s by default.`,
     `A script exceeds its own memory or the reply limit, or writes to a key that another site owns.`,
     `A script calls a search command, or a command of Redis that Gramme lacks.`,
     `In a cluster, it calls \`SWAPDB\`, or a script flushes. If groups are configured, a transaction can't flush

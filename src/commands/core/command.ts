@@ -370,6 +370,11 @@ export interface CommandContext {
   /** Returns true if the current command may use, on this node and in this run, a key that it has not named. */
   mayAlsoUse(db: Database, key: string, slot: number): boolean;
   /**
+   * True if replicas check the keys that the current command names, and may make it run again. That is so for ordinary
+   * keys in a cluster, but neither in a key group nor on a single node.
+   */
+  readonly isCheckedByReplicas: boolean;
+  /**
    * Set once the command has met a key that it may not use yet. The command then runs again, however its handler ends.
    */
   lookahead: Lookahead | null;

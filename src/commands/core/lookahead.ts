@@ -7,6 +7,7 @@
  * The script may therefore take a wrong branch. That costs time, but changes no key that the script had not changed
  * before.
  */
+import type { ScriptBytes } from '../../ports/script-vm.ts';
 import type { Command } from './table.ts';
 
 /**
@@ -16,11 +17,16 @@ import type { Command } from './table.ts';
 const LEAST_KEYS = 128;
 const GROWTH = 4;
 /**
- * The key limit grows by one for this many bytes that the script reads, because scripts find key names in replies, such
- * as the members of a set.
+ * The key limit grows with what the script reads, because scripts find key names in replies. It grows by one for
+ * BYTES_PER_KEY bytes, or by KEYS_PER_ITEM for each item of a list if that is more: the short id of a job stands for
+ * several keys.
  */
 const BYTES_PER_KEY = 8;
-/** A lookahead ends when it has found no new key for IDLE_CALLS calls or for IDLE_MS ms. */
+const KEYS_PER_ITEM = 8;
+/**
+ * A lookahead ends when it has found no new key for IDLE_CALLS calls or for IDLE_MS ms. It goes on for as long as the
+ * run took to reach its latest new key if that is more, because another run would have to repeat that work.
+ */
 const IDLE_CALLS = 1000;
 const IDLE_MS = 50;
 
@@ -35,16 +41,34 @@ export function isStep({ name }: Command): boolean {
   return COUNTS.has(name) || POPS.has(name);
 }
 
+/** Returns the number of keys to which a reply may lead the script. */
+export function keysListedIn({ buf, start, end }: ScriptBytes): number {
+  const items = /^[*~%](\d+)/.exec(buf.latin1Slice(start, Math.min(end, start + 16)))?.[1] ?? 0;
+  return Math.max((end - start) / BYTES_PER_KEY, KEYS_PER_ITEM * Number(items));
+}
+
+/** The work that a run has done. */
+interface Work {
+  calls: number;
+  ms: number;
+}
+
 export class Lookahead {
   /** The steps that the script ran before the lookahead began, each with its keys. Only these steps may really run. */
   private readonly steps: ReadonlySet<string>;
   private keysLeft: number;
   private idleCalls = 0;
   private foundAt: number;
+  /** The work of the run up to its latest new key. */
+  private readonly work: Work;
 
-  /** @param added the number of keys that earlier runs have added */
-  constructor(steps: ReadonlySet<string>, added: number, now: number) {
+  /**
+   * @param added the number of keys that earlier runs have added
+   * @param work what the run has done before the lookahead
+   */
+  constructor(steps: ReadonlySet<string>, added: number, work: Work, now: number) {
     this.steps = steps;
+    this.work = work;
     this.keysLeft = Math.max(LEAST_KEYS, GROWTH * added);
     this.foundAt = now;
   }
@@ -52,17 +76,23 @@ export class Lookahead {
   /** Records that the script has called a command with `newKeys` keys that were not known before. */
   onCall(newKeys: number, now: number): void {
     this.keysLeft -= newKeys;
-    this.idleCalls = newKeys > 0 ? 0 : this.idleCalls + 1;
-    if (newKeys > 0) this.foundAt = now;
+    this.idleCalls++;
+    if (newKeys === 0) return;
+    this.work.calls += this.idleCalls;
+    this.work.ms += now - this.foundAt;
+    this.idleCalls = 0;
+    this.foundAt = now;
   }
 
-  /** Raises the key limit after the script has read a reply of this many bytes, which may list key names. */
-  onRead(bytes: number): void {
-    this.keysLeft += bytes / BYTES_PER_KEY;
+  /** Raises the key limit after the script has read a reply that may lead to this many keys. */
+  allowKeys(count: number): void {
+    this.keysLeft += count;
   }
 
   isOver(now: number): boolean {
-    return this.keysLeft <= 0 || this.idleCalls > IDLE_CALLS || now - this.foundAt > IDLE_MS;
+    const { calls, ms } = this.work;
+    if (this.keysLeft <= 0 || this.idleCalls > Math.max(IDLE_CALLS, calls)) return true;
+    return now - this.foundAt > Math.max(IDLE_MS, ms);
   }
 
   /**

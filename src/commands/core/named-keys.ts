@@ -5,6 +5,7 @@
  * A transaction can hold thousands of scripts, and each can use keys of its own. All nested commands of a run therefore
  * share one set, and the new keys are written into the command's arguments once, when the run ends.
  */
+import { ADDED_KEY_BYTES } from '../../base/limits.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { NeededKey } from './command.ts';
 import type { CommandTable } from './table.ts';
@@ -12,8 +13,14 @@ import type { CommandTable } from './table.ts';
 /** Up to this many keys are compared in place, which is faster than decoding and hashing them. */
 const MAX_COMPARED_KEYS = 16;
 const NO_POSITIONS: readonly number[] = [];
+/** A key's name is in memory this many times: in the arguments, in this set, in a place, and in the name of a pin. */
+const NAME_COPIES = 4;
+
+const bytesOfKey = (nameBytes: number) => ADDED_KEY_BYTES + NAME_COPIES * nameBytes;
 
 export class NamedKeys {
+  /** The memory of the keys that this run and earlier runs have added, in bytes. Watched keys count too. */
+  addedBytes = 0;
   private readonly whole: Argv;
   private readonly table: CommandTable;
   /** The arguments as they were when the run began, and the positions of the keys that are compared in place. */
@@ -34,12 +41,8 @@ export class NamedKeys {
     this.compared = positions.length <= MAX_COMPARED_KEYS ? positions : NO_POSITIONS;
     if (this.compared !== positions)
       for (const i of positions) (this.names[whole.keyList!.databaseAt(i)!] ??= new Set()).add(whole.str(i));
-  }
-
-  /** The number of keys that this run and earlier runs have added. A transaction's watched keys count too. */
-  get addedCount(): number {
-    // Both scripts and transactions keep the count of earlier runs in argument 1.
-    return this.whole.int(1) + this.added.length;
+    // Both scripts and transactions list the keys of earlier runs first, and keep their number in argument 1.
+    for (let k = whole.int(1) - 1; k >= 0; k--) this.addedBytes += bytesOfKey(whole.len(positions[k]));
   }
 
   has(db: number, key: string): boolean {
@@ -52,6 +55,7 @@ export class NamedKeys {
   add(db: number, key: string): void {
     (this.names[db] ??= new Set()).add(key);
     this.added.push([db, key]);
+    this.addedBytes += bytesOfKey(key.length);
   }
 
   /** Writes the added keys into the command's arguments at the end of a run. Returns true if there are any. */

@@ -131,8 +131,13 @@ function positionsOf(fixed: number, first: number, end: number): number[] {
 
 /** Adds keys to the list at the front of the body of a script or transaction. `marks` follow each key. */
 export function withKeys(argv: Argv, more: readonly NeededKey[], marks: readonly string[] = []): Argv {
-  const list = more.flatMap(([db, key]) => [String(db), key, ...marks]);
-  return Argv.from([argv.str(0), String(argv.int(1) + more.length), ...list, argv.part(2, argv.argc - 2)]);
+  const list: (string | Argv)[] = [argv.str(0), String(argv.int(1) + more.length)];
+  for (const [db, key] of more) {
+    list.push(String(db), key);
+    for (const mark of marks) list.push(mark);
+  }
+  list.push(argv.part(2, argv.argc - 2));
+  return Argv.from(list);
 }
 
 /** A body with more bytes or more arguments than this gets memory of its own. */

@@ -7,9 +7,16 @@
  */
 
 import { besideWrites, errorFromText, isRepeated } from '../../base/error-codes.ts';
-import { errorBytes, OwnError, READ_ONLY_DISK, ReplyError, WAITS_TOO_OFTEN } from '../../base/errors.ts';
+import {
+  errorBytes,
+  OwnError,
+  READ_ONLY_DISK,
+  ReplyError,
+  SCRIPT_TOO_LONG,
+  WAITS_TOO_OFTEN,
+} from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
-import { MAX_SCRIPT_WAITS, SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
+import { BUSY_MARGIN_MS, MAX_SCRIPT_WAITS, SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
 import { SeededNumbers } from '../../base/seeded-numbers.ts';
 import { isAbsent } from '../../config/absent-commands.ts';
 import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
@@ -26,7 +33,6 @@ import type { Called } from './script-body.ts';
 import { isTentative } from './transactions.ts';
 import { UnnamedKeys } from './unnamed-keys.ts';
 
-const TOO_LONG = new OwnError('ERR the script took too long in code where it could not be paused, and was ended');
 /** A long script runs in time slices of this many ms. */
 const SLICE_MS = 20;
 /**
@@ -34,6 +40,21 @@ const SLICE_MS = 20;
  * a cluster keeps receiving writes, so the script would otherwise restart for ever.
  */
 export const MAX_LOST_PAUSES = 3;
+
+/** Undoing a script takes at most this many ms for each change, and at most this share of the time that it has run. */
+const UNDO_MS_PER_CHANGE = 0.05;
+const UNDO_SHARE = 1 / 2;
+
+/**
+ * Returns for how many ms a script may keep other clients waiting. Its undo must end before the node's peers stop
+ * waiting, because they would otherwise fail over, and run the script again at each of them.
+ * @param changes the number of changes to keys that would have to be undone while peers wait
+ */
+export function timeLimitMs(busyAfterMs: number, changes: number): number {
+  const usual = busyAfterMs + SCRIPT_OVERRUN_MS;
+  const withUndo = usual + BUSY_MARGIN_MS / 2;
+  return Math.min(usual, Math.max(withUndo - UNDO_MS_PER_CHANGE * changes, withUndo / (1 + UNDO_SHARE)));
+}
 
 /** The commands that a script calls draw from this stream of its seed, and `math.random` from another. */
 const COMMANDS_STREAM = 1;
@@ -66,6 +87,8 @@ export class Run implements ScriptHost {
   /** The times at which the script began, and at which it continued after a pause, in ms of the monotonic clock. */
   readonly began: number;
   private wentOn: number;
+  /** The number of changes to keys that the node had made when the run began. */
+  private readonly eventsBefore: number;
   private readonly mayPause: boolean;
   private hasWritten = false;
   /** True if a call that writes or publishes has succeeded. */
@@ -87,8 +110,9 @@ export class Run implements ScriptHost {
     this.c = c;
     this.now = c.now;
     this.isPart = c.whole !== c.argv;
-    this.unnamedKeys = new UnnamedKeys(c);
     this.wentOn = c.server.clock.monotonic();
+    this.eventsBefore = c.keys.stats.events;
+    this.unnamedKeys = new UnnamedKeys(c, this.wentOn);
     this.mayPause = (c.client.progress?.lostPauses ?? 0) < MAX_LOST_PAUSES;
     this.began = (this.mayPause ? c.client.progress?.began : null) ?? this.wentOn;
     this.rights = rights === null ? null : c.server.users.decode(rights);
@@ -167,7 +191,7 @@ export class Run implements ScriptHost {
       if (c.isRehearsal) return this.answer(OK);
     }
     this.calls++;
-    const madeUp = command.keyed ? this.unnamedKeys.onCall(command, part, this.db) : null;
+    const madeUp = command.keyed ? this.unnamedKeys.onCall(command, part, this.db, this.calls) : null;
     const waitedFor = c.client.progress?.replies;
     const known = madeUp ?? (waitedFor?.size ? waitedFor.get(this.nameOf()) : undefined);
     if (known !== undefined) return known instanceof ReplyError ? this.fail(known) : this.answer(known);
@@ -185,7 +209,7 @@ export class Run implements ScriptHost {
     out.pos = before;
     out.resp3 = was;
     if (later !== null) return this.wait(later, resp3);
-    this.unnamedKeys.onReply(command, reply);
+    this.unnamedKeys.onReply(command, part, reply);
     if (reply.buf[before] === ERROR) this.counted = out.buf.latin1Slice(before, reply.end - 2);
     return reply;
   }
@@ -301,15 +325,20 @@ export class Run implements ScriptHost {
    * the script ends or is stopped.
    */
   interrupt(mayPause: boolean): boolean {
-    const { clock, config } = this.c.server;
+    const { allKeys, clock, config } = this.c.server;
     const now = clock.monotonic();
     if (this.c.lookahead?.isOver(now)) throw new RunAgain();
-    if (this.c.lookahead !== null) return false;
     const busyAfter = config.num('busy-reply-threshold');
     if (busyAfter === 0 || now - this.began < busyAfter) return false;
+    const changes = allKeys.isAlone ? 0 : this.c.keys.stats.events - this.eventsBefore;
+    const limitMs = timeLimitMs(busyAfter, changes);
+    if (this.c.lookahead !== null) {
+      if (now - this.wentOn > limitMs) throw new RunAgain();
+      return false;
+    }
     if (mayPause && this.mayPause && !this.hasWritten && !this.hasChanged && !this.isPart)
       return now - this.wentOn > SLICE_MS;
-    if (now - this.began > busyAfter + SCRIPT_OVERRUN_MS) throw TOO_LONG;
+    if (now - this.began > limitMs) throw SCRIPT_TOO_LONG;
     return false;
   }
 

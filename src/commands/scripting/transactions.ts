@@ -61,7 +61,7 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   // A command that is refused takes no memory, and so is not counted.
   const bytes = transaction.bytes + own.buf.length;
   if (bytes > server.config.num('client-query-buffer-limit')) throw TOO_LARGE;
-  if (bytes > server.memory.command) throw writesTooMuch(server.memory.command);
+  if (bytes > server.memory.command) throw writesTooMuch(server.memory.command, 'command limit');
   const heapBytes = QUEUED_BYTES + QUEUED_ARGUMENT_BYTES * own.argc;
   server.connectionMemory.mustFit(client, heapBytes);
   server.connectionMemory.add(client, heapBytes);

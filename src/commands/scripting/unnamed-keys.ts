@@ -1,20 +1,20 @@
 /**
- * Handles keys that a script uses without declaring them in KEYS. Such keys are added to the script's arguments; a
- * single node adds only the keys that are on disk. If this node already has a key in memory and for its exclusive use,
- * the script continues. Otherwise the script looks ahead for more keys (`commands/core/lookahead`), and then runs
- * again.
+ * Handles keys that a script uses without declaring them in KEYS. If this node already has such a key in memory and for
+ * its exclusive use, the script continues. Otherwise the key is added to the script's arguments, the script looks ahead
+ * for more keys (`commands/core/lookahead`), and then runs again.
+ *
+ * Ordinary keys in a cluster are added in any case, because replicas check the keys that a command names. The added
+ * keys must fit into the key budget.
  */
-import { errorBytes, OwnError } from '../../base/errors.ts';
-import { MAX_UNNAMED_KEYS } from '../../base/limits.ts';
+import { errorBytes, tooManyUnnamedKeys } from '../../base/errors.ts';
 import type { ScriptBytes } from '../../ports/script-vm.ts';
 import type { Argv } from '../../resp/argv.ts';
+import { withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { type CommandContext, RunAgain } from '../core/command.ts';
-import { isStep, Lookahead, NIL } from '../core/lookahead.ts';
+import { isStep, keysListedIn, Lookahead, NIL } from '../core/lookahead.ts';
 import type { Command } from '../core/table.ts';
 import { WAITS_AFTER_FLUSH } from './rehearsal.ts';
-
-const TOO_MANY_KEYS = new OwnError('ERR the script needs too many keys that it does not name; pass them in KEYS');
 
 /**
  * In a script's first runs, up to this many, a lookahead replies nil for a key that this node lacks. A script that
@@ -23,31 +23,39 @@ const TOO_MANY_KEYS = new OwnError('ERR the script needs too many keys that it d
 const RUNS_WITH_NIL = 3;
 /** A reply of at least this many bytes may be a list of key names. */
 const LIST_BYTES = 1024;
+/** A value above this many bytes takes more memory than adding its key does. */
+const LARGE_VALUE_BYTES = 1024;
 
 /** Finds the unnamed keys of one run of a script. */
 export class UnnamedKeys {
   private readonly c: CommandContext;
-  /** True if every key must be added to the arguments, because other nodes or key groups may be responsible for it. */
-  private readonly namesAll: boolean;
+  /** True if other nodes or key groups may be responsible for a key, so that every key must be examined. */
+  private readonly examinesAll: boolean;
+  /** When the run began, in ms of the monotonic clock. */
+  private readonly began: number;
   private steps: Set<string> | null = null;
-  /** The total size in bytes of the replies so far that may list key names. */
-  private readBytes = 0;
+  /** The number of keys to which the replies so far may lead. */
+  private listedKeys = 0;
+  /** The keys whose writes the lookahead has skipped. */
+  private unwritten: Set<string> | null = null;
   /** The last reply of each read command. During a lookahead it serves as the reply for keys that this node lacks. */
   private readonly examples: Map<Command, Buffer> | null;
 
-  constructor(c: CommandContext) {
+  constructor(c: CommandContext, began: number) {
     this.c = c;
-    this.namesAll = !c.server.allKeys.isAlone || !c.keys.groups.isEmpty;
+    this.began = began;
+    this.examinesAll = !c.server.allKeys.isAlone || !c.keys.groups.isEmpty;
     this.examples = (c.client.progress?.runs ?? 0) < RUNS_WITH_NIL ? null : new Map();
   }
 
   /**
    * Examines the keys of a call before it runs. Returns a made-up reply if the call must not run, and otherwise null.
+   * @param call the number of the call within the run
    */
-  onCall(command: Command, part: Argv, db: number): Buffer | null {
+  onCall(command: Command, part: Argv, db: number, call: number): Buffer | null {
     const { c } = this;
     // A single node skips this work until the script has met a key on disk.
-    if (!this.namesAll && c.client.progress === null) return null;
+    if (!this.examinesAll && c.client.progress === null) return null;
     const { namedKeys } = c;
     let step = isStep(command) ? command.name : null;
     let newKeys = 0;
@@ -63,11 +71,11 @@ export class UnnamedKeys {
       const database = c.keys.databasesByNumber[number];
       const slot = part.slot(i, c.keys.groups);
       const isOnDisk = !c.keys.isKnown(database, key, slot);
-      if (!isNamed && (this.namesAll || isOnDisk)) {
-        if (!c.mayAlsoUse(database, key, slot) || isOnDisk) mustAsk = true;
+      const mustWait = !isNamed && ((this.examinesAll && !c.mayAlsoUse(database, key, slot)) || isOnDisk);
+      if (mustWait || (!isNamed && this.addsAnyway({ db: database, key, slot }))) {
+        mustAsk ||= mustWait;
         if (mustAsk && c.hasFlushed) return errorBytes(WAITS_AFTER_FLUSH);
-        if (namedKeys.addedCount >= MAX_UNNAMED_KEYS) throw c.lookahead === null ? TOO_MANY_KEYS : new RunAgain();
-        namedKeys.add(number, key);
+        this.add(number, key);
         newKeys++;
       }
       if (mustAsk || c.lookahead !== null) isCold ||= !c.keys.isResident(database, key, slot);
@@ -79,30 +87,62 @@ export class UnnamedKeys {
       return null;
     }
     const now = c.server.clock.monotonic();
-    c.lookahead ??= this.lookAhead();
+    c.lookahead ??= this.lookAhead(call, now);
     c.lookahead.onCall(newKeys, now);
     if (c.lookahead.isOver(now) || command.follows || command.spec.findsKeys) throw new RunAgain();
-    if (command.write) return c.lookahead.replyTo(command, step);
+    if (command.write) {
+      const madeUp = c.lookahead.replyTo(command, step);
+      if (madeUp !== null && command.onlyKey > 0) (this.unwritten ??= new Set()).add(part.str(command.onlyKey));
+      return madeUp;
+    }
     return (isAbsent ? this.examples!.get(command) : undefined) ?? (isCold ? NIL : null);
   }
 
-  private lookAhead(): Lookahead {
-    const { client, whole, server } = this.c;
+  /** Returns true if a key is added although the script could use it at once. */
+  private addsAnyway(place: KeyPlace): boolean {
+    const { c } = this;
+    if (c.isCheckedByReplicas) return true;
+    if (c.lookahead === null || !c.keys.shard(place.db, place.slot).has(place.key)) return false;
+    // The load that follows must count a large value, and must not push it out of memory.
+    return c.server.store.keyCache.bytesOf([withoutLeaves(place)]) > LARGE_VALUE_BYTES;
+  }
+
+  /** Adds a key to the script's arguments. Throws if the keys that were added before fill the key budget. */
+  private add(db: number, key: string): void {
+    const { namedKeys, lookahead, server } = this.c;
+    const most = server.memory.objects;
+    // A lookahead may be on a wrong branch, so only a real run proves that the script needs this many keys.
+    if (namedKeys.addedBytes > most) throw lookahead === null ? tooManyUnnamedKeys(most) : new RunAgain();
+    namedKeys.add(db, key);
+  }
+
+  private lookAhead(call: number, now: number): Lookahead {
+    const { client, whole } = this.c;
     client.keepProgress();
-    const lookahead = new Lookahead(this.steps ?? new Set(), whole.int(1), server.clock.monotonic());
-    lookahead.onRead(this.readBytes);
+    const lookahead = new Lookahead(this.steps ?? new Set(), whole.int(1), { calls: call, ms: now - this.began }, now);
+    lookahead.allowKeys(this.listedKeys);
     return lookahead;
   }
 
   /** Examines the reply of a call that has run. */
-  onReply(command: Command, { buf, start, end }: ScriptBytes): void {
+  onReply(command: Command, part: Argv, reply: ScriptBytes): void {
     const { c, examples } = this;
-    if (end - start >= LIST_BYTES || command.listsKeys) {
-      this.readBytes += end - start;
-      c.lookahead?.onRead(end - start);
+    const { buf, start, end } = reply;
+    if ((end - start >= LIST_BYTES || command.listsKeys) && !this.lacksWrite(command, part)) {
+      const keys = keysListedIn(reply);
+      this.listedKeys += keys;
+      c.lookahead?.allowKeys(keys);
     }
     if (examples !== null && !command.write && c.lookahead === null)
       examples.set(command, Buffer.from(buf.subarray(start, end)));
+  }
+
+  /**
+   * Returns true if a call has read a key whose write was skipped. A list in its reply is then not quite the one that
+   * the real run will see. Following it would load or lease all of its keys once more for the few that differ.
+   */
+  private lacksWrite({ onlyKey }: Command, part: Argv): boolean {
+    return onlyKey > 0 && this.unwritten?.has(part.str(onlyKey)) === true;
   }
 
   /** Records a key that the script has needed from disk, so that the key is in memory before each later run. */

@@ -1,13 +1,18 @@
 /** Writes the error replies of commands, and counts them for the `commandstats` and `errorstats` sections of INFO. */
-import { ReplyError } from '../../base/errors.ts';
+import { LimitError, ReplyError } from '../../base/errors.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { abandonTransaction, BODY } from '../../commands/scripting/transactions.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
 
+/** A refused script is logged at most once in this many ms, because a worker may send it for every job. */
+const LIMIT_LOG_MS = 10_000;
+
 export class ErrorReplies {
   private readonly server: Server;
+  /** When a refused script was last logged, in ms of the monotonic clock. */
+  private limitLoggedAt = Number.NEGATIVE_INFINITY;
 
   constructor(server: Server) {
     this.server = server;
@@ -41,12 +46,22 @@ export class ErrorReplies {
     out.error(message);
   }
 
+  /** Logs that a script has exceeded a limit. A library may hide the errors of its own scripts from its user. */
+  logIfLimit(command: Command | null, error: ReplyError): void {
+    if (!(error instanceof LimitError) || command?.group !== 'scripting') return;
+    const now = this.server.clock.monotonic();
+    if (now - this.limitLoggedAt < LIMIT_LOG_MS) return;
+    this.limitLoggedAt = now;
+    this.server.log.warn({}, `a script was refused: ${error.message.replace(/^ERR /, '')}`);
+  }
+
   /**
    * Replies with the error that a handler has thrown, in place of the partial reply that began at position `before`.
    */
   replyThrown(client: Client, command: Command, out: ReplyWriter, before: number, error: unknown): void {
     out.pos = before;
     if (error instanceof ReplyError) {
+      this.logIfLimit(command, error);
       this.replyFailed(client, command, out, error.message);
       return;
     }

@@ -7,7 +7,7 @@
  * far. So every run gets further than the one before, until the command finishes or its keys are too large.
  */
 
-import { KEYS_MOVING, keysTooLarge, keyTooLarge } from '../../base/errors.ts';
+import { KEYS_MOVING, keysTooLarge, keyTooLarge, type MemoryLimit, scriptKeysTooLarge } from '../../base/errors.ts';
 import { PREFETCH_COMMANDS } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
 import { leavesNamedBy, usesLeaves } from '../../commands/collections/by-leaves.ts';
@@ -16,6 +16,7 @@ import { BODY } from '../../commands/scripting/transactions.ts';
 import { Argv } from '../../resp/argv.ts';
 import { RequestParser } from '../../resp/parser.ts';
 import type { Misses, WaitingCommand } from '../../session/waiting-command.ts';
+import { wouldExceed } from '../../store/disk/batch-loads.ts';
 import { DamagedKeyError } from '../../store/disk/damage.ts';
 import type { KeyCache } from '../../store/disk/key-cache.ts';
 import { withLeavesAhead } from '../../store/disk/read-ahead.ts';
@@ -54,6 +55,24 @@ function maxBytes(command: Command, reply: number, { limit, objectLimit, loadLim
   if (command.name === 'mget') return reply;
   if (command.name === BODY || !command.write) return limit;
   return hasParts(command) ? Math.max(limit, objectLimit) : loadLimit;
+}
+
+/**
+ * Returns a check that rejects if the keys of a script can't be in memory together. It reads only their sizes, because
+ * loading until the limit is reached would take long, and would push all other keys out of memory. Returns null for
+ * other commands, whose clients have named the keys themselves, and for few keys.
+ */
+export function checkScriptKeys(
+  store: Runner['store'],
+  command: Command,
+  places: readonly KeyPlace[],
+  most: number,
+  limit: MemoryLimit,
+): Promise<void> | null {
+  if (command.group !== 'scripting' || places.length <= FEW_KEYS) return null;
+  return wouldExceed(store, places, most).then((exceeds) => {
+    if (exceeds) throw scriptKeysTooLarge(most, limit);
+  });
 }
 
 export class KeyLoader {
@@ -97,8 +116,11 @@ export class KeyLoader {
     // A write would load all that is left of an expired collection, while that is being removed in parts.
     if (command.write && places.some((place) => store.expiry.shrinking.has(keys.partialKeys.at(place)!)))
       throw keyTooLarge(most);
-    if (hasMany && hasParts(command)) keyCache.unloader.keepAll(KEEP_MS);
+    const limit = hasMany ? 'key budget' : 'load limit';
     try {
+      const check = checkScriptKeys(store, command, places, most, limit);
+      if (check !== null) await check;
+      if (hasMany && hasParts(command)) keyCache.unloader.keepAll(KEEP_MS);
       // The command has reached a moving key that it does not name, and waits no longer than one that does.
       const { move } = this.runner.server.listChanges;
       if (move !== null && places.some(({ key }) => keys.lock.has(key))) {
@@ -116,7 +138,8 @@ export class KeyLoader {
     const isReady = !hasMany && missed.times === 1 && places.every((place) => keys.isAtHand(place));
     const needed = command.write ? places : places.filter((place) => !keys.partialKeys.isHiddenFromReads(place));
     if (isReady || keyCache.bytesOf(needed) <= most) return;
-    throw places.every(({ key }) => key === places[0].key) ? keyTooLarge(most) : keysTooLarge(most);
+    if (places.every(({ key }) => key === places[0].key)) throw keyTooLarge(most);
+    throw command.group === 'scripting' ? scriptKeysTooLarge(most, limit) : keysTooLarge(most);
   }
 
   /** Returns what the current command has just missed, together with what it has missed in its earlier runs. */

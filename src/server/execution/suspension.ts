@@ -7,7 +7,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
-import { ReplyError } from '../../base/errors.ts';
+import { ReplyError, UNREADABLE } from '../../base/errors.ts';
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -139,13 +139,14 @@ export class Suspension {
   }
 
   /** Rejects a suspended client's command, which has not run or has been undone, and resumes the client. */
-  fail(ticket: Ticket, message: string): void {
+  fail(ticket: Ticket, error: ReplyError): void {
     const { client } = ticket;
     const { argv } = client.suspension;
     const command = argv && this.executor.table.resolve(argv);
     if (!this.redeem(ticket)) return;
     this.executor.beginTick();
-    this.errors.replyRejected(client, command, this.executor.output.select(client), message);
+    this.errors.logIfLimit(command, error);
+    this.errors.replyRejected(client, command, this.executor.output.select(client), error.message);
     const release = client.progress?.release;
     client.endCommand();
     this.end(client);
@@ -179,11 +180,11 @@ export class Suspension {
       },
       (error) => {
         if (error instanceof ReplyError) {
-          this.fail(ticket, error.message);
+          this.fail(ticket, error);
           return;
         }
         if (!client.isClosed) this.executor.log.error({ error: String(error) }, 'a key could not be read');
-        this.fail(ticket, 'IOERR the key could not be read from disk; see the server log');
+        this.fail(ticket, UNREADABLE);
       },
     );
   }

@@ -11,15 +11,16 @@
  */
 import {
   CONNECTION_IN_GROUP,
+  entryTooLarge,
   errorBytes,
   keysTooLarge,
   MAY_HAVE_RUN,
   NO_GROUP_COORDINATOR,
-  OwnError,
   READ_ONLY_DISK,
   REPLY_OVERTAKEN,
   ReplyError,
-  writesTooMuch,
+  scriptKeysTooLarge,
+  UNREADABLE,
 } from '../../base/errors.ts';
 import type { Group } from '../../cluster/consensus/group.ts';
 import { bytesOfReceipts, type Published, type Receipt } from '../../cluster/consensus/protocol.ts';
@@ -32,6 +33,7 @@ import type { Kind } from '../../session/subscriptions.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isInternal, isPinned, OUTCOME_UNKNOWN } from '../execution/internal-client.ts';
+import { checkScriptKeys } from '../execution/key-loader.ts';
 import type { Outcome, Runner } from '../execution/runner.ts';
 import { MAY_BE_DONE, UNDECIDED } from '../forwarding/forward-frame.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
@@ -58,7 +60,6 @@ type RunnerView = Pick<
 /** The size limit for the writes of one command, which form one entry of the log, in bytes. */
 export const MAX_ENTRY_BYTES = 128 * 1024 * 1024;
 const UNCONFIRMED = errorBytes(NO_GROUP_COORDINATOR);
-const UNREADABLE = new OwnError('IOERR the key could not be read from disk; see the server log');
 const NOTHING_PUBLISHED: readonly Published[] = [];
 
 export class GroupCommands {
@@ -95,7 +96,7 @@ export class GroupCommands {
     // Keys are loaded completely before the command runs. A write to a partly loaded key could not be undone
     // synchronously if the log does not commit it.
     const isCold = places.some(({ db, key, slot }) => !keys.isResident(db, key, slot));
-    let wait = isCold ? this.load(group, places) : null;
+    let wait = isCold ? this.load(command, group, places) : null;
     if (group.isFull) wait ??= group.until(() => !group.isFull || !group.isServing);
     if (wait !== null) {
       this.retryAfter(client, argv, wait);
@@ -135,11 +136,18 @@ export class GroupCommands {
   }
 
   /** Loads a command's keys. Rejects if several keys together exceed the load limit. */
-  private async load(group: Group, places: KeyPlace[]): Promise<void> {
+  private async load(command: Command, group: Group, places: KeyPlace[]): Promise<void> {
     const { keyCache } = this.runner.store;
     const most = places.every(({ key }) => key === places[0].key) ? Infinity : keyCache.loadLimit;
+    const check = checkScriptKeys(this.runner.store, command, places, most, 'load limit');
+    if (check !== null) {
+      let isOver = false;
+      const checked = group.diskWatch.timeLoad(check).finally(() => (isOver = true));
+      await Promise.race([checked, group.until(() => isOver || !group.isServing)]);
+    }
     await group.load(places, most);
-    if (keyCache.bytesOf(places) > most) throw keysTooLarge(most);
+    if (keyCache.bytesOf(places) <= most) return;
+    throw command.group === 'scripting' ? scriptKeysTooLarge(most, 'load limit') : keysTooLarge(most);
   }
 
   private retryAfter(client: Client, argv: Argv, work: Promise<unknown>): void {
@@ -168,7 +176,7 @@ export class GroupCommands {
     const { runner } = this;
     const { output, keys } = runner;
     const bytes = keys.outbox!.bytes(keys.journal);
-    if (bytes > MAX_ENTRY_BYTES) this.undoAndRefuse(client, start, writesTooMuch(MAX_ENTRY_BYTES));
+    if (bytes > MAX_ENTRY_BYTES) this.undoAndRefuse(client, start, entryTooLarge(MAX_ENTRY_BYTES));
     // The voters' disks are checked again, because only now is it known whether a script or transaction adds data, and
     // how large the log entry is.
     else if (bytes > 0 && !group.voterDisks.accept(runner.partsThatAddData > this.partsBefore, bytes))

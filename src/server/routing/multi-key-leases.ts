@@ -18,11 +18,13 @@ import type { AcquireCallbacks, LeaseRequest } from '../../cluster/leases/lease-
 import type { QuorumBatch } from '../../cluster/quorum/quorum-batch.ts';
 import { HANDOVER_MS } from '../../cluster/readiness/handover.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
+import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { LeaseAttempt } from '../../session/waiting-command.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
+import { checkScriptKeys } from '../execution/key-loader.ts';
 import type { Runner, Ticket } from '../execution/runner.ts';
 import { releaseAfterRetry } from '../execution/write-holds.ts';
 
@@ -97,8 +99,10 @@ export class MultiKeyLeases {
    */
   beginAcquiring(
     client: Client,
+    command: Command,
     argv: Argv,
     positions: readonly number[],
+    slots: readonly number[],
     routes: readonly Route[],
     read: (places: readonly KeyPlace[]) => Promise<unknown>,
     readAll: boolean,
@@ -107,12 +111,11 @@ export class MultiKeyLeases {
     const own: KeyPlace[] = [];
     const grantedKeys = new Map<Peer, KeyPlace[]>();
     const others: KeyPlace[] = [];
-    const seen = new Set<string>();
+    const seen: Set<string>[] = [];
     positions.forEach((i, k) => {
-      const place = runner.store.placeOf(runner.dbOf(argv, i), argv.str(i));
-      const name = `${place.db.index}:${place.key}`;
-      if (seen.has(name)) return;
-      seen.add(name);
+      const place = { db: runner.dbOf(argv, i), key: argv.str(i), slot: slots[k] };
+      const names = (seen[place.db.index] ??= new Set());
+      if (names.size === names.add(place.key).size) return;
       const { coordinator, isUnreachable } = routes[k];
       if (coordinator === null && !isUnreachable) own.push(place);
       else if (coordinator === null || !coordinator.isHealthy) others.push(place);
@@ -147,7 +150,10 @@ export class MultiKeyLeases {
         runner.failWaiting(ticket, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
     };
     if (isInternal(client)) client.askedAt = runner.clock.monotonic();
-    cluster.leases.holder.acquireKeys({ own, grantedKeys, age: attempt.age, needsAllGrants, toRead, read }, callbacks);
+    const checkLoad = (places: readonly KeyPlace[]) =>
+      checkScriptKeys(runner.store, command, places, runner.store.keyCache.loadLimit, 'load limit');
+    const plan = { own, grantedKeys, age: attempt.age, needsAllGrants, toRead, checkLoad, read };
+    cluster.leases.holder.acquireKeys(plan, callbacks);
     return true;
   }
 

@@ -481,7 +481,7 @@ export class Router {
     if (where === placement.ACQUIRE) {
       const findsKeys = command.usesAnyKey || argv.extraKeys > 0;
       if (findsKeys && this.forwardReceiver.returnIfTooWide(client, positions.length)) return 'forward';
-      if (this.acquireLeases(client, command, argv, positions, routes)) return 'wait';
+      if (this.acquireLeases(client, command, argv, positions, slots, routes)) return 'wait';
       // No other node can grant a lease, so the command falls back to a quorum read of its keys.
       where = placementOf(facts & ~placement.LACKS_KEYS);
     }
@@ -540,6 +540,7 @@ export class Router {
     command: Command,
     argv: Argv,
     positions: readonly number[],
+    slots: readonly number[],
     routes: readonly Route[],
   ): boolean {
     assert(!this.multiKeyLeases.hasKeys(client), 'a command that holds its leases does not acquire them again');
@@ -549,7 +550,13 @@ export class Router {
       const names = positions.map((i) => argv.str(i));
       this.cluster.leases.prefixes.note(names, this.runner.keys.groups);
     }
-    return this.multiKeyLeases.beginAcquiring(client, argv, positions, routes, read, client.routing.needsQuorumRead);
+    const { needsQuorumRead } = client.routing;
+    return this.multiKeyLeases.beginAcquiring(client, command, argv, positions, slots, routes, read, needsQuorumRead);
+  }
+
+  /** True if the running command is committed through the log of a key group. */
+  get runsInGroup(): boolean {
+    return this.current.keyGroup !== null;
   }
 
   /**
