@@ -1,6 +1,5 @@
 /** Implements the list commands (https://redis.io/docs/latest/commands/?group=list). */
 
-import { compareBytes } from '../../base/bytes.ts';
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
 import type { MemberSource } from '../../crdt/batch/set-algebra.ts';
 import { isTooDeep, placeBetween, placesAtEnd } from '../../crdt/collections/list.ts';
@@ -20,6 +19,7 @@ import {
   RW_INSERT,
   RW_UPDATE,
 } from '../core/command.ts';
+import { INDEXED_ELEMENTS, ListSearches, scanList } from '../core/list-searches.ts';
 import { isLong, isLongRange, replyLong } from '../core/long-replies.ts';
 import { replyValue } from '../core/reply-values.ts';
 import { replyChecker } from '../core/size-limits.ts';
@@ -276,17 +276,17 @@ function lrem(c: CommandContext): void {
   const count = Number(signedCount(argv, 2));
   const list = c.change(1, LIST);
   const before = list.size;
-  const wanted = Math.abs(count) || before;
   const { items } = list;
-  const step = count < 0 ? -1 : 1;
-  let rank = count < 0 ? before - 1 : 0;
-  items?.walkData(rank, step, (buf, start, end) => {
-    if (compareBytes(buf, start, end, argv.buf, argv.offsets[6], argv.offsets[7]) === 0)
-      list.remove(items.fieldAt(rank)!);
-    rank += step;
-    return before - list.size < wanted;
-  });
-  list.done('lrem');
+  const value = argv.buf.subarray(argv.offsets[6], argv.offsets[7]);
+  const remove = (fields: readonly string[]) => {
+    for (const field of fields) list.remove(field);
+    list.done('lrem');
+  };
+  if (items !== null && c.isScripted && items.size >= INDEXED_ELEMENTS) {
+    const [shard, key] = [c.keys.shard(c.db, c.slot(1)), argv.str(1)];
+    c.listSearches ??= new ListSearches(c.server.memory.objects);
+    c.listSearches.remove(items, value, count, () => shard.peek(key)?.contextHash() ?? 0, remove);
+  } else remove(items === null ? [] : scanList(items, value, count));
   c.out.int(before - list.size);
 }
 

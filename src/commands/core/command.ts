@@ -20,6 +20,7 @@ import type { Database } from '../../store/keyspace/database.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import type { ItemLookup } from '../../store/write/collections.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
+import type { ListSearches } from './list-searches.ts';
 import type { Lookahead } from './lookahead.ts';
 import type { NamedKeys } from './named-keys.ts';
 import type { RunClock } from './run-clock.ts';
@@ -378,6 +379,8 @@ export interface CommandContext {
    * Set once the command has met a key that it may not use yet. The command then runs again, however its handler ends.
    */
   lookahead: Lookahead | null;
+  /** What the running script has searched in long lists. It is null until the first such search of a run. */
+  listSearches: ListSearches | null;
   /**
    * Runs a side effect that others can observe, once the command's writes are final. If the writes are undone, the
    * effect never runs.

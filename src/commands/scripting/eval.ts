@@ -208,6 +208,7 @@ function body(c: CommandContext, by: By, asReader: boolean): void {
     throw error;
   } finally {
     c.now = keys.scope.now = now;
+    c.listSearches = null;
   }
 }
 

@@ -5,6 +5,7 @@ import type { TestContext } from 'node:test';
 import { BUSY_MARGIN_MS, SCRIPT_OVERRUN_MS } from '../../../base/limits.ts';
 import { NamedKeys } from '../../../commands/core/named-keys.ts';
 import { timeLimitMs } from '../../../commands/scripting/script-run.ts';
+import { Items } from '../../../crdt/core/items.ts';
 import type { Engine } from '../../../ports/engine.ts';
 import type { GrammeServer } from '../../../server/server.ts';
 import type { Machine } from '../../cluster.ts';
@@ -166,6 +167,32 @@ test('deleted keys count towards the memory of a script, and are packed again wh
     assert.ok(accounts.objectBytes < before + 10 * KB, `${accounts.objectBytes - before} bytes more`);
     assert.equal(await backlog.call('DBSIZE'), 101);
     assert.equal(await backlog.call('HGET', 'q:99', 'data'), 'x');
+  }));
+
+test('a script that removes the elements of a list one by one does not scan the list for each', (t) =>
+  Backlog.play('one node', 1, 'x', async (backlog) => {
+    const elements = Array.from({ length: 700 }, (_, i) => String(i % 200));
+    await backlog.call('RPUSH', 'q:wait', ...elements);
+    const scans = t.mock.method(Items.prototype, 'walkData');
+    // Absent values make the script build an index. A push in between must not be missed.
+    const steps = [0, 1].flatMap(() => [
+      ...Array.from({ length: 60 }, (_, i) => ['LREM', 1, `absent${i}`] as const),
+      ...[1, -1, 2, -2, 0, -9, 9].flatMap((count, i) => [0, 1].map(() => ['LREM', count, String(i)] as const)),
+      ['RPUSH', 0, '1'] as const,
+    ]);
+    const expected = steps.map(([name, count, value]) => {
+      if (name === 'RPUSH') return elements.push(value);
+      const found = elements.flatMap((element, i) => (element === value ? [i] : []));
+      const taken = count < 0 ? found.slice(count) : found.slice(0, count || undefined);
+      for (const i of taken.reverse()) elements.splice(i, 1);
+      return taken.length;
+    });
+    const calls = steps.map(
+      ([name, count, value]) => `redis.call('${name}', KEYS[1], ${name === 'LREM' ? `${count},` : ''} '${value}')`,
+    );
+    assert.deepEqual(await backlog.call('EVAL', `return {${calls}}`, 1, 'q:wait'), expected);
+    assert.ok(scans.mock.callCount() <= 40, `${scans.mock.callCount()} scans`);
+    assert.deepEqual(await backlog.call('LRANGE', 'q:wait', 0, -1), elements);
   }));
 
 test('a script with many writes is ended early enough to be undone while its peers still wait', () => {
