@@ -20,6 +20,7 @@ import type { Database } from '../../store/keyspace/database.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import type { ItemLookup } from '../../store/write/collections.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
+import type { ListSearches } from './list-searches.ts';
 import type { Lookahead } from './lookahead.ts';
 import type { NamedKeys } from './named-keys.ts';
 import type { RunClock } from './run-clock.ts';
@@ -370,9 +371,16 @@ export interface CommandContext {
   /** Returns true if the current command may use, on this node and in this run, a key that it has not named. */
   mayAlsoUse(db: Database, key: string, slot: number): boolean;
   /**
+   * True if replicas check the keys that the current command names, and may make it run again. That is so for ordinary
+   * keys in a cluster, but neither in a key group nor on a single node.
+   */
+  readonly isCheckedByReplicas: boolean;
+  /**
    * Set once the command has met a key that it may not use yet. The command then runs again, however its handler ends.
    */
   lookahead: Lookahead | null;
+  /** What the running script has searched in long lists. It is null until the first such search of a run. */
+  listSearches: ListSearches | null;
   /**
    * Runs a side effect that others can observe, once the command's writes are final. If the writes are undone, the
    * effect never runs.
