@@ -1,7 +1,7 @@
 /**
  * Measures what an operator does with a cluster of `gramme init` that has millions of keys, while a program uses it.
  * It needs Linux, the ports of `gramme init` on 127.0.0.11 to 127.0.0.14, and `npm run build`. Ten million keys need
- * 16 GB of memory, and 35 GB in the directory for temporary files.
+ * 16 GB of memory, and 40 GB in the directory for temporary files.
  *
  *   npm run bench:size                            one and ten million keys; this rewrites the table in the manual
  *   npm run bench:size -- --keys 20000,200000     other numbers of keys
