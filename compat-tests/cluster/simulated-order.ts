@@ -90,6 +90,9 @@ export async function findDisorder(
     while (!isOver) {
       const machine = machines[1 + chance.int(nodes - 1)];
       await time.sleep(200 + chance.int(300));
+      // The first links of a restarted node may be replaced, and then count as dead for a moment. A fault at the third
+      // node would be a second one at the same time, which may leave a write in doubt.
+      while (machines.some((m) => m.server!.routing!.cluster.deadLinks.hasAny)) await time.sleep(50);
       if (pause) {
         event(`${machine.name} stalls`);
         cluster.pause(machine, false);
