@@ -50,7 +50,7 @@ for (const recording of RECORDINGS) {
       await assertAnswers(t, nodes[0], answers);
 
       // The answers stay the same when the old rows are converted, and the old journal has become rows of today.
-      // Only files before schema 5 are converted, so `npm test` saves the time for the others.
+      // Only files before schema 5 are converted, so only a search spends the time on the others.
       if (recording.schema < effort(5, Number.POSITIVE_INFINITY)) {
         for (const node of nodes) {
           await eventually(async () => assert.equal(await field(node, 'file_upgrade'), 'done'));
