@@ -13,7 +13,9 @@ import { JOURNAL_FILE_BYTES, JOURNAL_LONG_BYTES } from '../../base/limits.ts';
 import type { SyncPolicy } from '../../ports/engine.ts';
 import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
 import { SqliteEngine } from './engine.ts';
+import { Handle } from './files.ts';
 import { longSuffixes } from './long-batches.ts';
+import { WalSync } from './wal-sync.ts';
 
 const base = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-long-'));
 after(() => fs.rmSync(base, { recursive: true, force: true }));
@@ -183,6 +185,26 @@ test('after a failed fsync the same bytes are written again', async () => {
   sync.mock.restore();
   assert.deepEqual(await read(engine), [1]);
   await engine.close();
+});
+
+test('a disk that is too full to record the fsync of a long batch does not prevent the fsync of the journal', async () => {
+  const directory = freshDirectory();
+  const engine = await open(directory);
+  await put(engine, 1, long(1));
+  await put(engine, 2, short(2));
+  const full = mock.method(Handle.prototype, 'run', () => Promise.reject(new Error('SQLITE_FULL: the disk is full')));
+  const logSyncs = mock.method(WalSync.prototype, 'sync');
+  await engine.syncJournal().finally(() => mock.restoreAll());
+  assert.deepEqual([full.mock.callCount(), logSyncs.mock.callCount()], [1, 1]);
+  assert.deepEqual(await read(engine), [1, 2]);
+
+  // The next fsync records it, so that a short file is damage and not an interrupted write.
+  await engine.syncJournal();
+  await engine.close();
+  fs.truncateSync(path.join(directory, 'journal.db-1'), 1000);
+  const damaged = await open(directory);
+  await assert.rejects(read(damaged), /batch 1 fails its checksum/);
+  await damaged.close();
 });
 
 test('a backup contains long batches', async () => {
