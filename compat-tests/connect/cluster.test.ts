@@ -57,7 +57,9 @@ longTest('a client follows the preferred node, but its pinned duplicates stay', 
   await reaches(redis, (port) => port === lead.port);
   await lead.kill();
   await cluster.settled();
-  await eventually(async () => assert.equal(nodeOf(cluster.nodes, redis), await preferredOf(cluster)));
+  // For a moment both the client and the other nodes may still name the dead lead.
+  await reaches(redis, (port) => port !== lead.port);
+  await eventually(async () => assert.equal(redis.options.port, (await preferredOf(cluster))?.port));
   const next = nodeOf(cluster.nodes, redis);
 
   const pins: ((client: GrammeClient) => Promise<unknown>)[] = [
@@ -68,12 +70,14 @@ longTest('a client follows the preferred node, but its pinned duplicates stay', 
   ];
   const pinned = pins.map(() => kept(t, redis.duplicate()));
   await Promise.all(pins.map((pin, i) => pin(pinned[i])));
+  await eventually(async () => assert.equal((await next.info('clients')).get('blocked_clients'), '1'));
   await lead.restart();
   await cluster.settled();
   const traffic = new Traffic(t, redis);
   await reaches(redis, (port) => port === lead.port);
   assert.deepEqual(await traffic.stop(cluster), []);
-  for (const client of pinned) assert.equal(client.options.port, next.port);
+  const places = pinned.map(({ options: { port } }) => (port === next.port ? 'stayed' : `${port}, lead ${lead.port}`));
+  assert.deepEqual(places, Array(pins.length).fill('stayed'));
   await pinned[1].unwatch();
   await reaches(pinned[1], (port) => port === lead.port);
 });
