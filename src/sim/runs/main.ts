@@ -10,6 +10,7 @@ import { USUAL, withShare } from '../clients/workload.ts';
 import type { Limits } from '../faults/limits.ts';
 import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS } from '../faults/nemesis.ts';
 import { runOperators } from '../faults/operators.ts';
+import { cellsOf, playCell } from '../scenes/connection-ends.ts';
 import { HELP } from './help.ts';
 import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
@@ -155,6 +156,10 @@ async function main(argv: string[]): Promise<number> {
     if (asked.playsWaitScenes) {
       for (const scene of WAIT_SCENES)
         console.log(`seed ${seed}  digest ${await playWaitScene(scene, seed, print)}  ${scene.reaches.join(', ')}`);
+      for (const cell of cellsOf(seed)) {
+        const { digest, result } = await playCell({ ...cell, print });
+        console.log(`seed ${seed}  digest ${digest}  ${cell.wait}; ${cell.end}; ${result}`);
+      }
       runs++;
       continue;
     }

@@ -26,8 +26,6 @@ import type { SeededRandom } from './random.ts';
 
 /** Bytes that the systems of both ends hold together; more are `pending`. */
 export const SOCKET_BUFFER_BYTES = tunable('socket-buffer-bytes', 256 * 1024, 256);
-/** Share of messages that arrive in two pieces. */
-const SPLIT_SHARE = 0.1;
 /** What the bytes of a buffer become once `onData` has returned. */
 const SPOILT = 0xdb;
 /** The buffer that `onData` gets has this many spoilt bytes before the data, and as many behind it. */
@@ -160,8 +158,8 @@ class SimConnection implements Connection {
       return;
     }
     const length = frame.length - 1;
-    const { random } = this.transport;
-    const split = length > 1 && random.next() < SPLIT_SHARE ? 1 + random.int(length - 1) : length;
+    const { random, splitShare } = this.transport;
+    const split = length > 1 && random.next() < splitShare ? 1 + random.int(length - 1) : length;
     this.read(frame, 0, split);
     if (split < length) {
       if (this.closed) return;
@@ -183,16 +181,26 @@ class SimConnection implements Connection {
     fill.call(buf, SPOILT);
   }
 
-  /** The session broke, or the other end has closed it. */
+  /** The session broke, or the other end has closed it. A real socket tells of an unread FIN by a broken pipe. */
   private gone(): void {
     if (this.closed) return;
+    const hasUnreadFin = this.inbox.at(-1)?.[0] === FIN;
     this.closed = true;
     this.inbox = [];
     const { handler } = this;
     this.handler = NOBODY;
     this.transport.forget(this);
+    if (hasUnreadFin) handler.onEnd();
     handler.onClose();
   }
+}
+
+/** Closes a connection as a program's `close` does: it sends a FIN, and answers whatever still arrives with a reset. */
+export function closeWithFin(connection: Connection): void {
+  const reset = () => connection.destroy();
+  connection.handler = { ...NOBODY, onData: reset, onEnd: reset };
+  connection.halfClose();
+  connection.resume();
 }
 
 /** The connections of one thread. */
@@ -200,6 +208,8 @@ export class SimSockets {
   readonly time: PausableTime;
   readonly random: SeededRandom;
   readonly host: string;
+  /** The share of messages that arrive in two pieces. */
+  splitShare = 0.1;
   protected readonly network: SimNetwork;
   protected nextPort = 30_000;
   private readonly connections = new Set<SimConnection>();
