@@ -12,7 +12,7 @@ import type { Connection } from '../../ports/transport.ts';
 import type { SimNetwork } from './network.ts';
 import { SeededRandom } from './random.ts';
 import type { VirtualTime } from './time.ts';
-import { SimTransport } from './transport.ts';
+import { hangUpInTurns, SimTransport } from './transport.ts';
 
 export type Reply = string | number | null | Reply[];
 
@@ -41,6 +41,7 @@ export class SimClient {
   readonly name: string;
   private readonly time: PausableTime;
   private readonly transport: SimTransport;
+  private readonly hangUp: (connection: Connection) => void;
   private connection: Connection | null = null;
   private target = '';
   /** Number of connections it has had. */
@@ -62,6 +63,7 @@ export class SimClient {
     this.name = name;
     this.time = new PausableTime(time);
     this.transport = new SimTransport(network, name, this.time, new SeededRandom(seed));
+    this.hangUp = hangUpInTurns(seed);
   }
 
   /** Sends one command to `host:port`, over the connection that is there or a new one. Never rejects. */
@@ -171,10 +173,7 @@ export class SimClient {
 
   /** Closes the connection, so that the next command opens another. */
   drop(): void {
-    const { connection } = this;
+    if (this.connection !== null) this.hangUp(this.connection);
     this.connection = null;
-    if (connection === null) return;
-    connection.handler = { onData() {}, onEnd() {}, onDrain() {}, onClose() {} };
-    connection.destroy();
   }
 }

@@ -9,7 +9,7 @@ import type { SimNetwork } from './network.ts';
 import { SeededRandom } from './random.ts';
 import { Push, type Resp, RespReader } from './resp-reader.ts';
 import type { VirtualTime } from './time.ts';
-import { SimTransport } from './transport.ts';
+import { hangUpInTurns, SimTransport } from './transport.ts';
 
 /** A client that gets no byte for this many ms is taken to wait for ever. No fault of the nemesis lasts that long. */
 export const FOREVER_MS = 180_000;
@@ -62,6 +62,7 @@ export class StrictClient {
   private readonly time: PausableTime;
   private readonly transport: SimTransport;
   private readonly report: (problem: string) => void;
+  private readonly hangUp: (connection: Connection) => void;
   private connection: Connection | null = null;
   private address = '';
   private pipeline: Pipeline | null = null;
@@ -71,6 +72,7 @@ export class StrictClient {
     this.time = new PausableTime(time);
     this.transport = new SimTransport(network, host, this.time, new SeededRandom(seed));
     this.report = report;
+    this.hangUp = hangUpInTurns(seed);
   }
 
   get isConnected(): boolean {
@@ -88,7 +90,10 @@ export class StrictClient {
     connection.handler = {
       ...NOBODY,
       onData: (buf, start, end) => this.onData(reader, buf.latin1Slice(start, end)),
-      onEnd: () => this.close(),
+      onEnd: () => {
+        connection.destroy();
+        this.close();
+      },
       onClose: () => this.close(),
     };
     this.connection = connection;
@@ -122,8 +127,7 @@ export class StrictClient {
 
   close(): void {
     if (this.connection !== null) {
-      this.connection.handler = NOBODY;
-      this.connection.destroy();
+      this.hangUp(this.connection);
       this.inbox.closedMs = this.time.monotonic();
     }
     this.connection = null;

@@ -203,6 +203,16 @@ export function closeWithFin(connection: Connection): void {
   connection.resume();
 }
 
+/** Returns a function that closes a client's connections with a FIN and with a reset in turns. The seed says which is first. */
+export function hangUpInTurns(seed: number): (connection: Connection) => void {
+  let turn = seed;
+  return (connection) => {
+    connection.handler = NOBODY;
+    if (++turn % 2 === 0) closeWithFin(connection);
+    else connection.destroy();
+  };
+}
+
 /** The connections of one thread. */
 export class SimSockets {
   readonly time: PausableTime;
