@@ -85,6 +85,31 @@ for (const how of ['half-close', 'close and reset'] as const) {
     }));
 }
 
+for (const stop of ['a hold of all input', 'a freeze'])
+  test(`${stop} that begins after a half-close drops nothing of the waiting pipeline`, () =>
+    play(3, [], async (s) => {
+      const [machine] = s.machines;
+      await s.send(['SET {t}cold 0']);
+      for (const { server } of s.machines) await server!.store.reload();
+      for (const { disk } of s.machines) disk.hang = { parts: ['reads'], onlySyncs: false };
+      const client = s.client();
+      const replies = s.send(['DYNAMO PEEK {t}cold', 'INCR {t}later'], machine, client);
+      await s.time.sleep(50);
+      client['connection']!.halfClose();
+      await s.time.sleep(50);
+      const release = stop === 'a freeze' ? null : await machine.server!.drain.hold();
+      if (release === null) {
+        s.pause(machine);
+        await s.time.sleep(2000);
+        s.resume(machine);
+        await s.time.sleep(30);
+      }
+      for (const { disk } of s.machines) disk.endHang();
+      await s.time.sleep(50);
+      release?.();
+      assert.equal((await replies)[1], 1);
+    }));
+
 test('a blocking command that finds an element answers a client that has half-closed', () =>
   play(1, [], async (s) => {
     assert.deepEqual(await s.leaveDuringWait(['RPUSH q job', 'BLPOP q 0'], 'half-close'), [1, 1, ['q', 'job']]);

@@ -155,7 +155,8 @@ export class Drain {
       // These commands have changed nothing, and may wait for ever. A `WAIT` behind a write usually ends at once.
       const isParked =
         isSilent && (suspension.isBlocked || clientPause.waiting.has(client) || scripts.busy?.client === client);
-      input.isStopped ||= stopsPipelines || isParked || client.isBetweenRequests;
+      if (input.isDismissed || !input.hasEnded)
+        input.isStopped ||= stopsPipelines || isParked || client.isBetweenRequests;
       if (!input.isStopped || (suspension.isWaiting && !isParked) || client.isBehind) return true;
       if (output.gated !== null) return true;
       // A subscriber's messages never stop coming, and may be lost. Only after recent input can replies be among them.

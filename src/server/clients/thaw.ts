@@ -83,7 +83,8 @@ export class Thaw {
     do {
       // The input of an idle client is stopped when it arrives, unless it is exempt.
       for (const client of this.server.clients.values())
-        client.input.isStopped ||= !client.isMuted && (!client.isBetweenRequests || client.suspension.isWaiting);
+        client.input.isStopped ||=
+          !client.isMuted && !client.input.hasEnded && (!client.isBetweenRequests || client.suspension.isWaiting);
       const until = await this.acceptQueued();
       this.earlyClients = new Set(this.server.clients.values());
       while (this.server.clock.monotonic() < until) await this.cluster.sleep(PAUSE_MS);
