@@ -77,6 +77,8 @@ function findStreamWrap(): StreamWrap | null {
   }
 }
 
+type WriteCallback = (error?: Error | null) => void;
+
 const streamWrap = findStreamWrap();
 const TLS_PIECE_BYTES = 64 * 1024;
 
@@ -97,7 +99,10 @@ class SocketConnection implements Connection {
   private queued = 0;
   /** True if output has been pending since the handler was last told of a drain. */
   private owesDrain = false;
-  /** True after `EPIPE`, which shows that the other end had closed in order. A paused socket has not reported that. */
+  /**
+   * True after `EPIPE`, which shows that the other end had closed in order. All that it has sent is then at this end,
+   * perhaps unread. So further output is discarded, and the socket stays until it has been read to its end.
+   */
   private hasBrokenPipe = false;
   private readonly backlog = new WriteBacklog((bytes) => this.send(bytes));
 
@@ -113,20 +118,33 @@ class SocketConnection implements Connection {
     this.socket = socket;
     socket.setNoDelay(true);
     if (keepAliveSeconds > 0) socket.setKeepAlive(true, keepAliveSeconds * 1000);
-    socket.on('end', () => this.handler.onEnd());
+    socket.on('end', () => {
+      this.handler.onEnd();
+      if (this.hasBrokenPipe) socket.destroy();
+    });
     const gone = () => {
       const { handler } = this;
       this.handler = NOBODY;
-      if (this.hasBrokenPipe && !socket.readableEnded) handler.onEnd();
       handler.onClose();
     };
     // `close` is emitted a tick later. Until then a blocked client could still be given data, which would be lost.
-    socket.on('error', ({ code }: NodeJS.ErrnoException) => {
-      this.hasBrokenPipe ||= code === 'EPIPE';
+    socket.on('error', () => {
       socket.destroy();
       gone();
     });
     socket.on('close', gone);
+    // A stream destroys itself after a failed write, together with its unread input.
+    const [write, writev] = [socket._write.bind(socket), socket._writev!.bind(socket)];
+    const sparing = (done: WriteCallback) => (error?: NodeJS.ErrnoException | null) =>
+      done(error?.code === 'EPIPE' && this.readsOnAfterBrokenPipe() ? null : error);
+    socket._write = (chunk, encoding, done) => (this.hasBrokenPipe ? done() : write(chunk, encoding, sparing(done)));
+    socket._writev = (chunks, done) => (this.hasBrokenPipe ? done() : writev(chunks, sparing(done)));
+  }
+
+  /** Notes a broken pipe, and returns true if the socket must stay because it may have unread input. */
+  private readsOnAfterBrokenPipe(): boolean {
+    this.hasBrokenPipe = true;
+    return !this.socket.readableEnded;
   }
 
   readData(): void {
@@ -156,7 +174,7 @@ class SocketConnection implements Connection {
   /** Passes bytes to the socket. Returns true if the system has taken them all. */
   private send(bytes: Buffer): boolean {
     const { socket, handle } = this;
-    if (socket.destroyed) return true;
+    if (socket.destroyed || this.hasBrokenPipe) return true;
     if (handle === null) {
       this.toStream(bytes);
       if (socket.writableLength === 0 && this.pieces.length === 0) return true;
@@ -177,8 +195,7 @@ class SocketConnection implements Connection {
   }
 
   private onWriteFailed(status: number): void {
-    this.hasBrokenPipe ||= !this.socket.destroyed && status === -constants.errno.EPIPE;
-    this.socket.destroy();
+    if (status !== -constants.errno.EPIPE || !this.readsOnAfterBrokenPipe()) this.socket.destroy();
   }
 
   /** Writes to the socket's stream. A TLS socket keeps a buffer as large as its largest write, so it gets pieces. */
@@ -209,7 +226,7 @@ class SocketConnection implements Connection {
     request.oncomplete = (status) => {
       this.queued -= bytes.length;
       if (status < 0) this.onWriteFailed(status);
-      else this.onWritten();
+      this.onWritten();
     };
   }
 

@@ -53,6 +53,8 @@ class SimConnection implements Connection {
   private inbox: Buffer[] = [];
   private ended = false;
   private closed = false;
+  /** True if the other end is gone, and this one stays until it has been read up to the FIN. */
+  private hasBrokenPipe = false;
 
   constructor(transport: SimSockets, session: Session, local: string, remote: string) {
     this.transport = transport;
@@ -155,6 +157,7 @@ class SimConnection implements Connection {
   private hand(frame: Buffer): void {
     if (frame[0] === FIN) {
       this.handler.onEnd();
+      if (this.hasBrokenPipe) this.gone();
       return;
     }
     const length = frame.length - 1;
@@ -181,16 +184,19 @@ class SimConnection implements Connection {
     fill.call(buf, SPOILT);
   }
 
-  /** The session broke, or the other end has closed it. A real socket tells of an unread FIN by a broken pipe. */
+  /** The session broke, or the other end has closed it. What that end has sent before a FIN can still be read. */
   private gone(): void {
     if (this.closed) return;
-    const hasUnreadFin = this.inbox.at(-1)?.[0] === FIN;
+    if (this.inbox.at(-1)?.[0] === FIN) {
+      this.hasBrokenPipe = this.ended = true;
+      this.taken(this.untaken);
+      return;
+    }
     this.closed = true;
     this.inbox = [];
     const { handler } = this;
     this.handler = NOBODY;
     this.transport.forget(this);
-    if (hasUnreadFin) handler.onEnd();
     handler.onClose();
   }
 }

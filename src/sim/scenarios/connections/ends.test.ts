@@ -16,8 +16,8 @@ const ONE_NODE = `
   BLMOVE       :b       :b       :b       wa:bwae  :b       wa:bwaE  :b       wa:bwa   :b       :b
   pause        :b       :b       :b       wa:bwae  :b       wa:bwaE  :b       wa:bwa   :b       :b
   slow journal wa:bwa   wa:      :        wa:bwae  wa:      wa:bwaE  wa:      wa:bwa   :        :
-  turn         wa:bwa   w:b      w:b      wa:bwae  ~:b      wa:bwaE  wa:bw    wa:bwa   wa:bwa   w:bw
-  output       wa:bwa   :|wa:    :        wa:bwae  :        wa:bwaE  :        :        :        :`;
+  turn         wa:bwa   wa:b     w:b      wa:bwae  ~:b      wa:bwaE  wa:bw    wa:bwa   wa:bwa   w:bw
+  output       wa:bwa   wa:      :        wa:bwae  :        wa:bwaE  :        :        :        :`;
 
 const THREE_NODES = `
   wait         half     FIN+RST  reset    QUIT     KILL     garbage  limit    timeout  away     shutdown
@@ -29,10 +29,10 @@ const THREE_NODES = `
   pause        :b       :b       :b       wa:bwae  :b       wa:bwaE  :b       wa:bwa   :b       :b
   remote pause :b       :b       :b       wa:bwae  :b       wa:bwaE  :b       wa:bwa   :bWA     :bWA
   forwarded    wa:bwa   wa:b     wa:b     wa:bwae  wa:b     wa:bwaE  wa:b     wa:bwa   wa:bwa   wa:bwa
-  backpressure wa:bwa   w:b      ~:b      wa:bwae  ~:b      wa:bwaE  wa:bw    wa:bwa   w:bw     wa:bwa
+  backpressure wa:bwa   wa:b     ~:b      wa:bwae  ~:b      wa:bwaE  wa:bw    wa:bwa   w:bw     wa:bwa
   slow journal wa:bwa   wa:      :        wa:bwae  wa:      wa:bwaE  wa:      wa:bwa   :        :
-  turn         wa:bwa   w:b      w:b      wa:bwae  ~:b      wa:bwaE  wa:b~    wa:bwa   w:bw     wa:bwa
-  output       wa:bwa   w:|wa:   w:       wa:bwae  :        wa:bwaE  wa:b~|:  :        :b~      :
+  turn         wa:bwa   wa:b     w:b      wa:bwae  ~:b      wa:bwaE  wa:b~    wa:bwa   w:bw     wa:bwa
+  output       wa:bwa   wa:      w:       wa:bwae  :        wa:bwaE  wa:b~|:  :        :b~      :
   freeze       :        :        :        wa:bwae  wa:|:    wa:bwaE  :        :        :        wa:bwa`;
 
 function rowsOf(table: string): Map<WaitName, string[]> {
