@@ -52,6 +52,7 @@ class SimConnection implements Connection {
   private paused = false;
   private inbox: Buffer[] = [];
   private ended = false;
+  private closesWhenSent = false;
   private closed = false;
   /** True if the other end is gone, and this one stays until it has been read up to the FIN. */
   private hasBrokenPipe = false;
@@ -71,7 +72,7 @@ class SimConnection implements Connection {
   // ------------------------------------------------------------------ out
 
   write(buf: Buffer, start: number, end: number): boolean {
-    if (this.closed || this.ended || this.transport.time.isDead) return true;
+    if (this.closed || this.ended || this.closesWhenSent || this.transport.time.isDead) return true;
     const frame = Buffer.allocUnsafe(end - start + 1);
     frame[0] = DATA;
     copyBytes(frame, 1, buf, start, end);
@@ -95,12 +96,15 @@ class SimConnection implements Connection {
     this.full = false;
     // The process is notified when it next runs.
     this.transport.time.endOfTick(() => {
-      if (!this.closed && !this.full) this.handler.onDrain();
+      if (this.closesWhenSent) this.end();
+      else if (!this.closed && !this.full) this.handler.onDrain();
     });
   }
 
   end(): void {
     if (this.closed || this.transport.time.isDead) return;
+    this.closesWhenSent = true;
+    if (this.pending() > 0) return;
     this.halfClose();
     this.destroy();
   }
