@@ -57,7 +57,7 @@ export function listenToCluster(
     (now) => blocking.sweep(now),
     (now) => invalidation.sweep(now),
     () => server.channels.sweep(),
-    () => connections.releaseHeldInput(),
+    () => connections.input.releaseHeldInput(),
     (now) => server.sites?.sweep(now),
     (now) => scripts.sweep(now),
   );

@@ -67,7 +67,7 @@ export class TickEnd implements OutputListener {
   }
 
   onEnded(client: Client): void {
-    this.connections.onClose(client);
+    this.connections.forget(client);
   }
 
   onTickOver(beganAt: number): void {
@@ -77,7 +77,7 @@ export class TickEnd implements OutputListener {
       this.server.channels.deliveryAcks!.sendRequests();
       this.routing.cluster.bus.flush();
     }
-    this.connections.releaseHeldInput();
+    this.connections.input.releaseHeldInput();
     this.drain.onTickOver();
     const { stats, clock, delays } = this.server;
     const now = clock.monotonic();

@@ -23,7 +23,7 @@ export function keysizesSection({ server, client }: CommandContext): Promise<Fie
     const walk = new LengthWalk(server);
     const fields: Fields = [];
     for (const [number, db] of [...server.keys.databasesByNumber].entries()) {
-      const counts = await walk.run(db, () => !client.isClosed);
+      const counts = await walk.run(db, () => client.presence !== 'gone');
       for (const [type, name] of NAMES) {
         const pairs = counts[type].flatMap((keys, bits) => `${leastLength(bits)}=${keys}`);
         if (pairs.length > 0) fields.push([`db${number}_distrib_${name}`, pairs.join()]);

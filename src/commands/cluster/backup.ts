@@ -102,7 +102,7 @@ class Download {
     server.store.backups++;
     this.heardMs = server.clock.monotonic();
     this.timer = server.timers.every(LOOK_MS, () => {
-      if (client.isClosed || server.clock.monotonic() - this.heardMs > SILENT_MS) void this.end();
+      if (client.presence === 'gone' || server.clock.monotonic() - this.heardMs > SILENT_MS) void this.end();
     });
     this.follow(backup.copyRows(), 'copied');
   }

@@ -50,7 +50,7 @@ function replyCount(c: CommandContext, count: (delivery: Delivery, limit: WaitLi
     return;
   }
   const until = ms === 0 ? Number.POSITIVE_INFINITY : server.clock.monotonic() + ms;
-  c.defer(count(delivery, { until, isWanted: () => !client.isClosed }).then((n) => (out) => out.int(n)));
+  c.defer(count(delivery, { until, isWanted: () => client.presence !== 'gone' }).then((n) => (out) => out.int(n)));
 }
 
 function sites(c: CommandContext): void {

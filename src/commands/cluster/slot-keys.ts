@@ -116,7 +116,7 @@ async function countKeys(
     for (const key of step.keys) counts[server.keys.groups.slotOf(key)]++;
     cursor = step.cursor;
     await new Promise<void>((done) => server.timers.endOfTick(done));
-  } while (cursor !== 0 && cursor < firstPositionOfSlot(last + 1) && !client.isClosed);
+  } while (cursor !== 0 && cursor < firstPositionOfSlot(last + 1) && client.presence !== 'gone');
 }
 
 /** Replies with statistics for the slots that `map` assigns to this node as master. */

@@ -54,7 +54,14 @@ function sizes(c: CommandContext): Promise<Reply> {
   const [separator, depth] = [argv.str(5), within(c, 6, 'depth', 1, MAX_DEPTH)];
   if (separator === '') throw new ReplyError('ERR the separator is empty');
   const partitions = shareOf(server, argv.strings(7));
-  const walk = new SizeWalk(server, { timeMs, count, separator, depth, partitions, isWanted: () => !client.isClosed });
+  const walk = new SizeWalk(server, {
+    timeMs,
+    count,
+    separator,
+    depth,
+    partitions,
+    isWanted: () => client.presence !== 'gone',
+  });
   return walk.run().then(({ prefixes, largest, unmeasured }) => ({
     partitions: partitions.length,
     totals: prefixes.totals,

@@ -29,7 +29,7 @@ function readOptions({ argv, server }: CommandContext) {
       if (options.redirect !== 0) throw ONE_REDIRECT;
       options.redirect = integer(argv, ++i);
       const target = server.clients.get(options.redirect);
-      if (target === undefined || target.isClosing || target.isSentinel) throw NO_SUCH_REDIRECT;
+      if (target === undefined || target.state.phase === 'closing' || target.isSentinel) throw NO_SUCH_REDIRECT;
     } else if (argv.is(i, 'PREFIX') && hasMore) options.prefixes.push(argv.str(++i));
     else if (argv.is(i, 'BCAST')) options.bcast = true;
     else if (argv.is(i, 'OPTIN')) options.optIn = true;

@@ -1,6 +1,7 @@
 /** Describes a client for `CLIENT LIST`, `CLIENT INFO` and `ACL LOG`. */
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
+import { HOLD } from '../../session/connection-state.ts';
 import { CHANNEL, PATTERN, SHARD } from '../../session/subscriptions.ts';
 import type { CommandContext } from './command.ts';
 
@@ -13,7 +14,7 @@ export function flagsOf(client: Client): string {
   if (client.tracking !== null) flags += 't';
   if (client.tracking?.isBroken) flags += 'R';
   if (client.tracking?.prefixes) flags += 'B';
-  if (client.isClosing) flags += 'c';
+  if (client.state.phase === 'closing') flags += 'c';
   if (client.connection.remote.startsWith('/')) flags += 'U';
   if (client.noEvict) flags += 'e';
   if (client.noTouch) flags += 'T';
@@ -46,7 +47,7 @@ export function describeClient(c: CommandContext, client: Client): string {
     ` age=${seconds(client.createdMs)} idle=${seconds(client.lastMs)} flags=${flagsOf(client)} db=${client.db}` +
     ` sub=${names?.[CHANNEL].size ?? 0} psub=${names?.[PATTERN].size ?? 0} ssub=${names?.[SHARD].size ?? 0} multi=${client.transaction?.commands.length ?? -1} watch=${client.watched?.size ?? 0} qbuf=${input} qbuf-free=${room} argv-mem=${argument} multi-mem=${client.transaction?.bytes ?? 0} rbs=0 rbp=0` +
     ` obl=0 oll=${unsent > 0 ? 1 : 0} omem=${unsent} omem-shared=0 omem-unshared=${unsent} tot-mem=${CLIENT_BYTES + client.bytes + input - client.input.unreadBytes}` +
-    ` events=${client.input.isPaused ? '' : 'r'}${unsent > 0 ? 'w' : ''} cmd=${client.lastCommand || 'NULL'}` +
+    ` events=${client.state.isHeld(HOLD.backlog) ? '' : 'r'}${unsent > 0 ? 'w' : ''} cmd=${client.lastCommand || 'NULL'}` +
     ` user=${client.user?.name ?? '(superuser)'} redir=${client.tracking?.redirect ?? -1} resp=${client.resp} lib-name=${client.libName} lib-ver=${client.libVersion}` +
     ` io-thread=0 tot-net-in=${client.netIn} tot-net-out=${client.netOut} tot-cmds=${client.calls}` +
     ` read-events=${client.reads} avg-pipeline-len-sum=${client.commands} avg-pipeline-len-cnt=${client.reads}`

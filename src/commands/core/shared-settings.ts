@@ -28,7 +28,7 @@ export function replyShared(
 ): void {
   const shared = names.length === 0 ? undefined : c.server.sharedSettings?.share(names, whoIs(c.client), words);
   // A client that has closed its own connection cannot wait for the reply.
-  if (shared === undefined || c.client.isClosing) {
+  if (shared === undefined || c.client.state.phase === 'closing') {
     shared?.catch((error) => c.server.log.error({ error: error.message }, 'the settings could not be saved'));
     reply(c.out);
     return;

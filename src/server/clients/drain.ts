@@ -9,6 +9,7 @@
 import { NOBODY } from '../../ports/transport.ts';
 import type { Server } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
+import { HOLD, STOPPED } from '../../session/connection-state.ts';
 import type { Output } from '../execution/output.ts';
 import type { Connections } from './connections.ts';
 
@@ -64,8 +65,8 @@ export class Drain {
    * Holds back the new commands of all clients. Resolves, with the function that ends the hold, when all are at rest.
    */
   async hold(): Promise<() => void> {
-    const release = this.connections.holdNewInput();
-    await this.settle([...this.server.clients.values()]);
+    const release = this.connections.input.holdNewInput();
+    await this.settle([...this.server.clients.values()], HOLD.rest);
     await this.sleep(READ_MS);
     return release;
   }
@@ -83,14 +84,14 @@ export class Drain {
   async sendAway(clients: readonly Client[]): Promise<void> {
     const closing: Closing = { until: this.server.clock.monotonic() + FINISH_MS, sockets: [] };
     const last = clients.filter(endsOthers);
-    for (const client of last) client.input.isDismissed = true;
+    for (const client of last) this.connections.end(client, 'dismissal');
     const first = this.closeEach(
       clients.filter((client) => !endsOthers(client)),
       closing,
       true,
     );
     if (last.length > 0) {
-      await Promise.all([Promise.race([first, this.sleep(SETTLE_MS)]), this.settle(last)]);
+      await Promise.all([Promise.race([first, this.sleep(SETTLE_MS)]), this.settle(last, HOLD.end)]);
       await this.sleep(READ_MS);
       await this.closeEach(last, closing, false);
     }
@@ -118,8 +119,8 @@ export class Drain {
     const check = () => {
       const now = clock.monotonic();
       const due = open.filter((client) => awaited.get(client) !== client.reads || now - began >= ACTIVE_MS);
-      for (const client of due) client.input.isDismissed = true;
-      const busy = new Set(this.notAtRest(due, now - began >= PIPELINE_MS || now >= until));
+      for (const client of due) this.connections.end(client, 'dismissal');
+      const busy = new Set(this.notAtRest(due, HOLD.end, now - began >= PIPELINE_MS || now >= until));
       for (const client of due)
         if (!busy.has(client) && !client.isClosed)
           sockets.push(this.hangUp(client, isActive(client) ? Math.min(LINGER_MS, until - now) : 0));
@@ -128,36 +129,40 @@ export class Drain {
     this.checks.add(check);
     for (check(); open.length > 0 && clock.monotonic() < until; check()) await this.sleep(POLL_MS);
     this.checks.delete(check);
-    for (const client of open) this.connections.closeWhenAnswered(client);
+    for (const client of open) this.connections.end(client, 'overdue');
   }
 
   /** Waits until all these clients are at rest, or for `SETTLE_MS`. */
-  private async settle(clients: readonly Client[]): Promise<void> {
+  private async settle(clients: readonly Client[], reason: number): Promise<void> {
     const { clock } = this.server;
     const began = clock.monotonic();
     for (let ms = 0; ms < SETTLE_MS; ms = clock.monotonic() - began) {
-      if (this.notAtRest(clients, ms >= PIPELINE_MS).length === 0) return;
+      if (this.notAtRest(clients, reason, ms >= PIPELINE_MS).length === 0) return;
       await this.sleep(POLL_MS);
     }
   }
 
   /**
-   * Returns the clients that have a command in progress or a reply that is not sent.
+   * Stops the input of the clients that have got to a good place for that. Returns the clients that have a command in
+   * progress or a reply that is not sent.
+   * @param reason `HOLD.rest` if the clients go on afterwards, and `HOLD.end` if they are closed
    * @param stopsPipelines true if input that has not begun to run is held back, whatever it belongs to
    */
-  private notAtRest(clients: readonly Client[], stopsPipelines: boolean): Client[] {
-    const { clock, clientPause, scripts } = this.server;
+  private notAtRest(clients: readonly Client[], reason: number, stopsPipelines: boolean): Client[] {
+    const { clock, scripts } = this.server;
     const unsent = this.output.clientsWithHeldOutput();
     return clients.filter((client) => {
       if (client.isClosed) return false;
-      const { input, suspension, output, connection } = client;
+      const { input, suspension, output, connection, state } = client;
       const isSilent = clock.now() - input.lastMs >= ACTIVE_MS;
       // These commands have changed nothing, and may wait for ever. A `WAIT` behind a write usually ends at once.
       const isParked =
-        isSilent && (suspension.isBlocked || clientPause.waiting.has(client) || scripts.busy?.client === client);
-      if (input.isDismissed || !input.hasEnded)
-        input.isStopped ||= stopsPipelines || isParked || client.isBetweenRequests;
-      if (!input.isStopped || (suspension.isWaiting && !isParked) || client.isBehind) return true;
+        isSilent && (suspension.isBlocked || suspension.wait?.reason === 'pause' || scripts.busy?.client === client);
+      // A client that has finished sending can't react to the reason for a rest, so its pipeline runs on.
+      const mayStop = reason === HOLD.end || state.presence !== 'finished';
+      const isDue = stopsPipelines || isParked || client.isBetweenRequests || state.isHeld(STOPPED);
+      if (mayStop && isDue) state.hold(reason);
+      if (!state.isHeld(STOPPED) || (suspension.isWaiting && !isParked) || client.isBehind) return true;
       if (output.gated !== null) return true;
       // A subscriber's messages never stop coming, and may be lost. Only after recent input can replies be among them.
       const isListening = client.subscriptions !== null || client.isMonitor;
@@ -169,7 +174,7 @@ export class Drain {
   /** Ends a client that is at rest. Resolves when the client has closed its end too, or after `lingerMs`. */
   private hangUp(client: Client, lingerMs: number): Promise<void> {
     const { connection } = client;
-    this.connections.onClose(client);
+    this.connections.forget(client);
     return new Promise((resolve) => {
       const end = () => {
         timer.cancel();
@@ -179,7 +184,6 @@ export class Drain {
       };
       const timer = this.server.timers.after(Math.max(0, lingerMs), end);
       connection.handler = { ...NOBODY, onEnd: end, onClose: end };
-      connection.resume();
       connection.halfClose();
     });
   }

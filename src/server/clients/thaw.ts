@@ -14,6 +14,7 @@ import { Argv } from '../../resp/argv.ts';
 import { RequestParser } from '../../resp/parser.ts';
 import type { Server } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
+import { HOLD } from '../../session/connection-state.ts';
 
 /**
  * Each pause lets the event loop poll the sockets, and a poll may accept only one connection. The listener's queue
@@ -28,6 +29,12 @@ const MAX_MS = 2000;
 /** An idle connection is exempt if `CLIENT REPLY OFF` lies within this many bytes from the start of its new input. */
 const GREETING_BYTES = 512;
 const TURNS_REPLIES_OFF = /client\r\n\$5\r\nreply\r\n\$3\r\noff\r\n|^client reply off\r?$/im;
+
+/** Returns true if the client has commands that wait, and would close its connection when it gives them up. */
+function mayHaveGivenUp(client: Client): boolean {
+  if (client.isMuted || client.presence === 'finished') return false;
+  return !client.isBetweenRequests || client.suspension.isWaiting;
+}
 
 export class Thaw {
   /** What has been dropped since the present wait began, or null if the node does not wait. */
@@ -82,9 +89,7 @@ export class Thaw {
     // A further freeze repeats the wait. A starved node would never finish, so it lets its input through to refuse it.
     do {
       // The input of an idle client is stopped when it arrives, unless it is exempt.
-      for (const client of this.server.clients.values())
-        client.input.isStopped ||=
-          !client.isMuted && !client.input.hasEnded && (!client.isBetweenRequests || client.suspension.isWaiting);
+      for (const client of this.server.clients.values()) if (mayHaveGivenUp(client)) client.state.hold(HOLD.freeze);
       const until = await this.acceptQueued();
       this.earlyClients = new Set(this.server.clients.values());
       while (this.server.clock.monotonic() < until) await this.cluster.sleep(PAUSE_MS);
@@ -115,13 +120,12 @@ export class Thaw {
     return Math.min(latest, acceptedAt + READ_MS);
   }
 
-  /** Handles the end of a connection. Returns true if its commands that have not begun are to be dropped. */
-  drops({ input, suspension }: Client): boolean {
-    if (this.dropped === null || !input.isStopped || (input.buffer === null && !suspension.isWaiting)) return false;
+  /** Counts the commands of a connection that has ended under `HOLD.freeze`, for the warning at the end of the wait. */
+  countDropped({ input }: Client): void {
+    if (this.dropped === null) return;
     const [parser, argv] = [new RequestParser(), new Argv()];
     for (let at = input.start; input.buffer !== null && (at = parser.next(argv, input.buffer, at, input.end)) >= 0; )
       this.dropped.commands++;
     this.dropped.connections++;
-    return true;
   }
 }

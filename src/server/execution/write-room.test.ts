@@ -26,7 +26,7 @@ function overload({ machines }: GroupScene): () => void {
   for (const { server } of machines) {
     server!.store.isOverloaded = () => isOverloaded;
     // The commands stand for those that have arrived before the input is paused.
-    server!['connections'].throttle = () => {};
+    server!['connections'].input.throttle = () => {};
   }
   return () => (isOverloaded = false);
 }

@@ -117,7 +117,7 @@ export class MultiplexerRoles implements Roles {
       else if (this.inSentinelMode.has(entry.id)) for (const one of this.outdatedOf(entry, now)) outdated.push(one);
     }
     for (const client of this.subscribers.keys()) if (client.isClosed) this.subscribers.delete(client);
-    const open = outdated.filter(({ input }) => !input.isDismissed);
+    const open = outdated.filter(({ state }) => state.presence === 'present');
     if (open.length > 0) void this.drain.closeAll(open);
     if (now >= this.comparesAt || this.inSentinelMode.hasNewListener()) {
       this.comparesAt = now + COMPARE_MS;

@@ -111,11 +111,11 @@ export class WaitForReplicas {
     return new Promise((resolve, reject) => {
       let inquiries = new Map<string, Inquiry>();
       let [round, epoch, inFlight, isLate] = [-1, -1, 0, false];
+      const isGivenUp = () => isLate && client.state.actionFor('replicas') !== 'run on';
       const end = (error?: unknown) => {
         blocking.replicaWaits.delete(client);
         blocking.setBlocked(client, false);
-        // The client has given up, and may have sent newer writes elsewhere. As in Redis, its later commands never run.
-        if (isLate && client.input.hasEnded) client.input.buffer = null;
+        if (isGivenUp()) client.input.buffer = null;
         client.extraMs = began - clock.monotonic();
         timer.cancel();
         limit?.cancel();
@@ -147,7 +147,7 @@ export class WaitForReplicas {
       };
       const again = () => {
         isLate = true;
-        if (client.isClosed || client.suspension.closesAfterReply) return end();
+        if (isGivenUp()) return end();
         this.runner.server.tracking.giveDeferred(client);
         timer = timers.after(RETRY_MS, again);
         check();

@@ -358,7 +358,7 @@ export class Tracking {
     const { clients, push } = this.deps;
     const { redirect } = tracking;
     const to = redirect === 0 ? client : clients.get(redirect);
-    if (to === undefined || to.isClosing) {
+    if (to === undefined || to.state.phase === 'closing') {
       tracking.isBroken = true;
       if (client.resp === 3)
         push(client, (out) => {

@@ -1,0 +1,62 @@
+/** Turns away the connections that a node does not serve: those beyond a limit, and those that speak another protocol. */
+
+import { FRAME_HEADER_BYTES, writeFrame } from '../../cluster/bus/frames.ts';
+import { CLOSE_CODES, KIND_CLOSE } from '../../cluster/bus/handshake.ts';
+import type { Connection } from '../../ports/transport.ts';
+import { HTTP } from '../../resp/parser.ts';
+import type { Server } from '../../services/context.ts';
+import type { Client } from '../../session/client.ts';
+
+const DENIED =
+  '-DENIED Gramme is running in protected mode because protected mode is enabled and no password is set for the default user. ' +
+  'In this mode connections are only accepted from the loopback interface. To connect from other computers, either set a password ' +
+  "with 'requirepass', bind to trusted addresses only, or turn protected mode off with CONFIG SET protected-mode no.\r\n";
+
+/** The cluster bus frame that is sent to a node which has connected to the client port by mistake. */
+export const TO_THE_BUS = Buffer.alloc(FRAME_HEADER_BYTES + 1);
+writeFrame(TO_THE_BUS, 0, KIND_CLOSE, Buffer.of(CLOSE_CODES.clientPort), 0, 1);
+
+const ATTACK =
+  'possible SECURITY ATTACK: an HTTP request arrived at the client port, perhaps sent by a web page through a browser. ' +
+  'The connection was closed, and no command was run. Point HTTP health checks at metrics-port';
+const WRONG_PORT = 'a client speaks TLS at a port without it, and was disconnected. Point TLS clients at tls-port';
+const PLAIN_SENTINEL =
+  'a client speaks TLS at sentinel-port, and was disconnected. Set sentinel-tls yes for such clients';
+/** The minimum interval between two of these warnings with the same text, in ms. */
+const WARNING_MS = 60_000;
+
+/** Returns the error with which a new connection is refused, or null if it is accepted. */
+export function refusalOf({ config, users }: Server, connection: Connection, freeSlots: number): string | null {
+  if (freeSlots <= 0) return '-ERR max number of clients reached\r\n';
+  return config.bool('protected-mode') && users.default.noPass && !isLoopback(connection.remote) ? DENIED : null;
+}
+
+function isLoopback(remote: string): boolean {
+  return remote.startsWith('127.') || remote.startsWith('[::1]') || remote.startsWith('/') || !remote.includes(':');
+}
+
+export function refuse(connection: Connection, why: string | Buffer): void {
+  const bytes = typeof why === 'string' ? Buffer.from(why, 'latin1') : why;
+  connection.write(bytes, 0, bytes.length);
+  connection.end();
+}
+
+/** Logs that clients speak HTTP or TLS at a port for plain RESP. */
+export class ProtocolWarnings {
+  /** The time at which each warning was last logged, in monotonic ms. */
+  private readonly warnedAt = new Map<string, number>();
+  private readonly server: Server;
+
+  constructor(server: Server) {
+    this.server = server;
+  }
+
+  /** @param kind the parser's result */
+  warn(client: Client, kind: number): void {
+    const why = kind === HTTP ? ATTACK : client.isSentinel ? PLAIN_SENTINEL : WRONG_PORT;
+    const now = this.server.clock.monotonic();
+    if (now - (this.warnedAt.get(why) ?? Number.NEGATIVE_INFINITY) <= WARNING_MS) return;
+    this.warnedAt.set(why, now);
+    this.server.log.warn({ client: client.connection.remote }, why);
+  }
+}
