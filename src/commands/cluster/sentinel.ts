@@ -9,6 +9,7 @@
 
 import { ReplyError, RetryableError } from '../../base/errors.ts';
 import type { Endpoint } from '../../services/keyspace/endpoints.ts';
+import { traitsOf } from '../../session/client-libraries.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { pairs, replyValue } from '../core/reply-values.ts';
@@ -44,16 +45,17 @@ function masterPlace(c: CommandContext): Endpoint {
  * Returns false if this node names no master, so that the client asks the next Sentinel. A node that has not joined its
  * cluster names none.
  *
- * At the port for data, go-redis and redis-py keep asking the same Sentinel for each new connection. They would return
- * here as soon as this node names itself again, so a node that sends them away makes them change their Sentinel too.
- * After a stop that is needed only for go-redis, which drops its commands in flight whenever the answer changes.
+ * At the port for data, some libraries keep asking the same Sentinel for each new connection. They would return here as
+ * soon as this node names itself again, so a node that sends them away makes them change their Sentinel too. After a
+ * stop that is needed only for a library that drops its commands in flight whenever the answer changes.
  */
 function namesMaster({ server: { routing, referral, election }, client }: CommandContext): boolean {
   if (routing === null) return true;
   if (client.isSentinel) return election!.master !== null;
   if (routing.cluster.ring.layout === null) return false;
   if (referral!.target === null) return true;
-  return !(referral!.reason === 'cut-off' ? /^(go-redis|redis-py)/ : /^go-redis/).test(client.libName);
+  const { keepsItsSentinel, dropsCommandsAtNewMaster } = traitsOf(client);
+  return !keepsItsSentinel || (referral!.reason !== 'cut-off' && !dropsCommandsAtNewMaster);
 }
 
 /** Returns the ids of the other members that are healthy, and that answer as Sentinels at the client's kind of port. */
@@ -101,28 +103,9 @@ function replyMaster(c: CommandContext): void {
   ]);
 }
 
-/**
- * Returns true if the client may be redis-rb 4, which asks the next Sentinel after nil but not after an error. That
- * library gives no name, and sends the command in lower case.
- */
-function mayBeOldRuby({ client, argv }: CommandContext): boolean {
-  return client.libName === '' && argv.str(0) === 'sentinel' && argv.str(1) === 'get-master-addr-by-name';
-}
-
-/**
- * Returns true if the client may be Predis, which asks the next Sentinel only after the code `IDONTKNOW`. Its older
- * releases give no name, speak RESP2, and send only the subcommand in lower case.
- */
-function mayBePredis({ client, argv }: CommandContext): boolean {
-  if (client.libName !== '') return client.libName.startsWith('predis');
-  return client.resp === 2 && argv.str(0) === 'SENTINEL' && argv.str(1) === 'get-master-addr-by-name';
-}
-
 /** Ruby's redis-client takes this code for a failed connection, and so tries again if no Sentinel names a master. */
 const MASTER_UNKNOWN = new RetryableError('MASTERDOWN This node knows no master at the moment. Ask another Sentinel');
-const MASTER_UNKNOWN_TO_PREDIS = new ReplyError(
-  'IDONTKNOW This node knows no master at the moment. Ask another Sentinel',
-);
+const I_DONT_KNOW = new ReplyError('IDONTKNOW This node knows no master at the moment. Ask another Sentinel');
 
 /** Replies with the master's address. To Redisson, nil means that the name is wrong, and it asks no other Sentinel. */
 function masterAddress(c: CommandContext): void {
@@ -130,9 +113,11 @@ function masterAddress(c: CommandContext): void {
   if (isKnownName && namesMaster(c)) {
     const { host, port } = masterPlace(c);
     replyValue(c.out, [host, String(port)]);
-  } else if (isKnownName && c.client.isSentinel && !mayBeOldRuby(c))
-    throw mayBePredis(c) ? MASTER_UNKNOWN_TO_PREDIS : MASTER_UNKNOWN;
-  else c.out.nilArray();
+    return;
+  }
+  const { asksNextSentinelAfter: answer } = traitsOf(c.client, c.argv);
+  if (!isKnownName || !c.client.isSentinel || answer === 'nil') c.out.nilArray();
+  else throw answer === 'IDONTKNOW' ? I_DONT_KNOW : MASTER_UNKNOWN;
 }
 
 function sentinels(c: CommandContext): void {

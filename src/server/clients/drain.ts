@@ -6,9 +6,11 @@
  * transaction that it has begun, because clients also repeat or abort the whole of one that was cut short. Every wait
  * is bounded.
  */
+
 import { NOBODY } from '../../ports/transport.ts';
 import type { Server } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
+import { traitsOf } from '../../session/client-libraries.ts';
 import { HOLD, STOPPED } from '../../session/connection-state.ts';
 import type { Output } from '../execution/output.ts';
 import type { Connections } from './connections.ts';
@@ -34,10 +36,10 @@ const POLL_MS = 5;
 
 /**
  * Returns true if the end of this connection may make its program drop its other connections at once, with their
- * commands in flight. That holds for go-redis, and for the subscription with which node-redis watches a Sentinel.
+ * commands in flight. That holds for some libraries, and for the subscription with which node-redis watches a Sentinel.
  */
-function endsOthers({ libName, subscriptions }: Client): boolean {
-  return subscriptions !== null || libName.startsWith('go-redis');
+function endsOthers(client: Client): boolean {
+  return client.subscriptions !== null || traitsOf(client).endsOtherConnections === true;
 }
 
 /** One call of `Drain.closeAll` or `Drain.sendAway`. */

@@ -8,17 +8,18 @@
  * Naming the other members in `SENTINEL REPLICAS` is no alternative. The library would choose one of several masters by
  * itself, and its release 2.8.58 never goes back on that choice.
  */
+
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Election, Roles, Server } from '../../services/context.ts';
 import {
   hasOwnSubscriptions,
   isMultiplexerId,
-  isStackExchange,
   multiplexerIdAhead,
   usesMastersInTurn,
 } from '../../services/failover/stackexchange.ts';
 import { mayBeOutvoted } from '../../services/failover/standing.ts';
 import type { Client } from '../../session/client.ts';
+import { traitsOf } from '../../session/client-libraries.ts';
 import type { Drain } from '../clients/drain.ts';
 import { COMPARE_MS, hostOf, type Multiplexer, SentinelMultiplexers } from './sentinel-multiplexers.ts';
 
@@ -99,7 +100,7 @@ export class MultiplexerRoles implements Roles {
   }
 
   onEcho(client: Client, id: string): Promise<void> | null {
-    if (!isStackExchange(client) || this.entries.has(client) || !isMultiplexerId(id)) return null;
+    if (!traitsOf(client).isMultiplexer || this.entries.has(client) || !isMultiplexerId(id)) return null;
     this.subscribers.set(client, id);
     if (!this.inSentinelMode.has(id) && !this.cluster.readiness.isStarting) return null;
     // Until the library has read this node's role, it takes the node for a master, and may subscribe here as well.

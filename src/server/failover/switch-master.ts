@@ -11,10 +11,12 @@
  * in flight again. So the node first holds back new commands and finishes the others. It runs the held commands a
  * moment after the message, but only on connections that are still open. No write then runs on an abandoned connection.
  */
+
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Server } from '../../services/context.ts';
 import { reachesMajority, successorOf } from '../../services/failover/standing.ts';
 import type { Client } from '../../session/client.ts';
+import { traitsOf } from '../../session/client-libraries.ts';
 import type { Drain } from '../clients/drain.ts';
 
 export const SWITCH_MASTER = '+switch-master';
@@ -26,8 +28,6 @@ export const CONFIRM_MS = 500;
 const GONE_MS = 100;
 /** Commands stay held for this many ms after the message, so that clients can close their connections. */
 const REACTION_MS = 250;
-/** Matches the library names of the clients that finish their commands in flight before they switch. */
-const SWITCHES_GENTLY = /^jedis/;
 
 export class SwitchMaster {
   /** The peers that have been healthy members, and whose departure is not published yet. */
@@ -90,7 +90,7 @@ export class SwitchMaster {
         if (successor !== null) this.tell(id, successor, false);
       }
     };
-    if (listeners.some(({ libName }) => !SWITCHES_GENTLY.test(libName))) await this.whileClientsRest(tellAll);
+    if (listeners.some((client) => !traitsOf(client).switchesGently)) await this.whileClientsRest(tellAll);
     else tellAll();
   }
 

@@ -6,11 +6,11 @@
  * commands then overtake each other. So such a multiplexer must see only one master. In plain mode it is refused
  * `CLUSTER`. In Sentinel mode all other nodes call themselves replicas (`server/failover/multiplexer-roles`).
  */
+
 import type { Config } from '../../config/config.ts';
 import type { Client } from '../../session/client.ts';
+import { traitsOf } from '../../session/client-libraries.ts';
 
-/** Matches the releases before 2.7.20, which take any reply to `CLUSTER NODES` as a sign of a Redis Cluster. */
-const IGNORES_DATABASES = /^2\.([0-6]|7\.1?\d)(\.|$)/;
 const ID_BYTES = 16;
 /** The start of the command that ends each handshake. Its argument is the random id of the multiplexer. */
 const ECHO_OF_ID = `*2\r\n$4\r\nECHO\r\n$${ID_BYTES}\r\n`;
@@ -18,15 +18,12 @@ const MAX_HANDSHAKE_BYTES = 4096;
 /** The library itself subscribes to this channel at every server, behind the program's prefix for channels. */
 const LIBRARY_CHANNEL = '__Booksleeve_MasterChanged';
 
-export function isStackExchange({ libName }: Client): boolean {
-  return libName.startsWith('SE.Redis');
-}
-
 /** Returns true if the client is a multiplexer that does not route by key. */
 export function usesMastersInTurn(config: Config, client: Client): boolean {
-  if (!isStackExchange(client) || config.bool('cluster-enabled')) return false;
+  const { isMultiplexer, ignoresDatabases } = traitsOf(client);
+  if (!isMultiplexer || config.bool('cluster-enabled')) return false;
   if (!config.bool('cluster-commands')) return true;
-  return client.hasReadDatabases && config.num('databases') > 1 && !IGNORES_DATABASES.test(client.libVersion);
+  return client.hasReadDatabases && config.num('databases') > 1 && !ignoresDatabases;
 }
 
 /** Returns true if the program has subscribed to anything over this connection. */

@@ -1,0 +1,67 @@
+/**
+ * The client libraries that a node treats specially, with a row for each. Other code asks for a trait, and never for a
+ * library's name.
+ *
+ * A library is recognised by the name that it gives with `CLIENT SETINFO`. Old releases that give none are recognised
+ * by how they spell the command with which they ask for the master.
+ */
+import type { Argv } from '../resp/argv.ts';
+
+export interface Traits {
+  /** It finishes its commands in flight before it follows `+switch-master`. */
+  switchesGently?: true;
+  /** The end of one connection makes it drop the others at once, with their commands in flight. */
+  endsOtherConnections?: true;
+  /** It asks the same Sentinel for each new connection, and so would return to a node that was cut off. */
+  keepsItsSentinel?: true;
+  /** It drops its commands in flight whenever its Sentinel names another master. */
+  dropsCommandsAtNewMaster?: true;
+  /** It asks the next Sentinel only after this answer, and not after `MASTERDOWN`. */
+  asksNextSentinelAfter?: 'nil' | 'IDONTKNOW';
+  /** It keeps a connection to every server that it has heard of (`services/failover/stackexchange`). */
+  isMultiplexer?: true;
+  /** It takes any reply to `CLUSTER NODES` as a sign of a Redis Cluster, even from a server with several databases. */
+  ignoresDatabases?: true;
+}
+
+interface Library extends Traits {
+  /** The start of the library's name. */
+  readonly name?: string;
+  readonly version?: RegExp;
+  /** For a library without a name: the first two words of its request for the master, and its only protocol. */
+  readonly spelling?: { words: string; resp?: 2 };
+}
+
+/** The first row that matches applies. */
+const LIBRARIES: readonly Library[] = [
+  { name: 'go-redis', endsOtherConnections: true, keepsItsSentinel: true, dropsCommandsAtNewMaster: true },
+  { name: 'jedis', switchesGently: true },
+  { name: 'predis', asksNextSentinelAfter: 'IDONTKNOW' },
+  { name: 'redis-py', keepsItsSentinel: true },
+  // StackExchange.Redis before 2.7.20
+  { name: 'SE.Redis', version: /^2\.([0-6]|7\.1?\d)(\.|$)/, isMultiplexer: true, ignoresDatabases: true },
+  { name: 'SE.Redis', isMultiplexer: true },
+  // older releases of Predis
+  { spelling: { words: 'SENTINEL get-master-addr-by-name', resp: 2 }, asksNextSentinelAfter: 'IDONTKNOW' },
+  // redis-rb 4
+  { spelling: { words: 'sentinel get-master-addr-by-name' }, asksNextSentinelAfter: 'nil' },
+];
+
+const USUAL: Traits = {};
+
+/** What a connection has told about its library. */
+interface Told {
+  readonly libName: string;
+  readonly libVersion: string;
+  readonly resp: 2 | 3;
+}
+
+/** @param command the client's present command, if its spelling may tell the library */
+export function traitsOf({ libName, libVersion, resp }: Told, command?: Argv): Traits {
+  const words = libName === '' && command !== undefined ? `${command.str(0)} ${command.str(1)}` : null;
+  const matches = ({ name, version, spelling }: Library) =>
+    name === undefined
+      ? spelling!.words === words && (spelling!.resp ?? resp) === resp
+      : libName.startsWith(name) && (version?.test(libVersion) ?? true);
+  return LIBRARIES.find(matches) ?? USUAL;
+}
