@@ -323,6 +323,17 @@ test('messages: in order, none twice and none lost, and what they tell of is the
   assert.equal(early(two, [hear(0, 5, 0), hear(1, 15, 2)]), 1);
   assert.equal(early(two, [hear(0, 5, 0), hear(1, 15, 2)], []), 0, 'reads may be old then');
   assert.equal(early([tell(0, 1, { isWritten: false })], [hear(0, 5, 0)]), 0);
+  // The last message repeats the number 2, after a fault that has lasted until 18 ms.
+  const repeated = [...two, tell(2, 2)];
+  const faultFrom = (ms: number) => [
+    { fromMs: 0, toMs: ms },
+    { fromMs: 18, toMs: 10_000 },
+  ];
+  assert.equal(early(repeated, [hear(2, 25, 1)], faultFrom(5)), 0, 'a write during a fault may lose to an earlier one');
+  assert.equal(early(repeated, [hear(2, 25, 1)], faultFrom(10.5)), 0, 'so may a write that a fault has interrupted');
+  assert.equal(early(repeated, [hear(2, 25, 0)], faultFrom(5)), 1, 'but one of the numbers stays');
+  assert.equal(early(repeated, [hear(2, 25, 1)], faultFrom(12)), 1, 'a write before the fault has replaced the 1');
+  assert.equal(early([...two, tell(2, 3)], [hear(2, 25, 2)], faultFrom(5)), 1, 'a write after the fault replaces all');
   assert.deepEqual(judge(two, [hear(1, 15, 2), hear(0, 16, 2)]), ['out of order']);
   assert.deepEqual(judge([tell(0, 1), tell(1, 2, { connection: 2 })], [hear(1, 15, 2), hear(0, 16, 2)]), []);
   assert.deepEqual(judge(two, [hear(0, 5, 1), hear(1, 15, 2), hear(1, 16, 2)]), ['twice']);

@@ -43,15 +43,28 @@ export function checkMessages(
   return v;
 }
 
-/** @param windows when reads find what was written, as `order` has it */
+/**
+ * Checks that a subscriber reads the number that it has heard, or a later one.
+ *
+ * A message may repeat a number that was written long before. If that write was made outside the windows, it may not
+ * have seen the key's earlier writes, and any of those can have the higher timestamp and win the merge. The key must
+ * then only hold some number.
+ * @param windows the periods in which order was guaranteed
+ */
 export function checkHeard(told: readonly Told[], heard: readonly Heard[], windows: readonly Window[]): Verdict {
   const v = verdict('heard, and there');
+  const isInWindow = (fromMs: number, toMs: number) => windows.some((w) => fromMs >= w.fromMs && toMs <= w.toMs);
+  /** The first message about each number of a key, which is the one that was sent with the write. */
+  const writes = new Map<string, Told>();
+  const nameOf = ({ key, number }: Told) => `${key} ${number}`;
+  for (const t of told) if (!writes.has(nameOf(t))) writes.set(nameOf(t), t);
   for (const h of heard) {
     const t = told[h.id];
-    if (!t.isWritten || h.found === null) continue;
-    if (!windows.some((w) => t.invokeMs >= w.fromMs && h.doneMs <= w.toMs)) continue;
+    if (!t.isWritten || h.found === null || !isInWindow(t.invokeMs, h.doneMs)) continue;
     v.judged++;
-    if (h.found < t.number)
+    const write = writes.get(nameOf(t))!;
+    const hasReplacedEarlier = isInWindow(write.invokeMs, Math.min(write.respondMs, h.doneMs));
+    if (h.found < (hasReplacedEarlier ? t.number : 1))
       v.problems.push(`${show(t, h)}, and n${h.readAt} has ${h.found} (to ${h.doneMs.toFixed(1)})`);
   }
   return v;
