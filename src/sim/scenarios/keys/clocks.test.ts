@@ -1,6 +1,7 @@
 // @isolation simulated
 /** One wrong clock destroys nothing, and is named. */
 import assert from 'node:assert/strict';
+import { CLOCK_LEASE_MS } from '../../../base/limits.ts';
 import { msOfHlc } from '../../../causality/clock.ts';
 import { type Machine, SimCluster } from '../../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../../effort.ts';
@@ -213,3 +214,26 @@ for (const sizes of cases(
       assert.match(wrong.server!.clockTrouble ?? '', /its clock is 86400 s ahead, and is ignored/);
     });
   });
+
+longTest('a write of a node that has just crashed can win over a later write that has not seen it', () =>
+  withSessions(3, async (cluster, ask) => {
+    const [crashed, ...others] = cluster.machines;
+    const hosts = others.map(({ host }) => host);
+    cluster.network.partition([crashed.host], hosts);
+    cluster.kill(crashed);
+    await cluster.start(crashed);
+    await cluster.time.sleep(3000);
+    const aheadMs = timestampErrorOf(cluster, crashed);
+    assert.ok(aheadMs > 1000 && aheadMs <= CLOCK_LEASE_MS, `its timestamps are ${aheadMs} ms ahead`);
+    assert.equal(await ask(crashed, 'SET', 'k', 'earlier'), 'OK');
+    await cluster.time.sleep(500);
+    assert.equal(await ask(others[0], 'SET', 'k', 'later'), 'OK');
+    cluster.network.healAll();
+    assert.ok(await cluster.ready(60_000));
+    await cluster.time.sleep(LONG_MS);
+    for (const at of cluster.machines) {
+      assert.equal(await ask(at, 'GET', 'k'), 'earlier');
+      assert.deepEqual(((await ask(at, 'DGET', 'k')) as unknown[])[1], ['earlier', 'later']);
+    }
+  }),
+);
