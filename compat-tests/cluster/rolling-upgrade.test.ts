@@ -21,8 +21,8 @@ import { GRAMME, startNodes } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
-/** The commit of 0.8.0. */
-const OLD = 'a4e9e940';
+/** The commit of 0.9.0. */
+const OLD = '2489a261';
 const KEYS = Array.from({ length: 60 }, (_, i) => `h${i}`);
 
 const hasHistory = spawnSync('git', ['cat-file', '-e', `${OLD}^{commit}`], { cwd: ROOT }).status === 0;
@@ -81,8 +81,18 @@ longTest('nodes are upgraded one by one', { skip }, async (t) => {
   await allAggregate('LOAD * FILTER @f<50 SORTBY 2 @f DESC LIMIT 1 2', ['f', '48'], ['f', '47']);
   await allAggregate('APPLY year("x") AS y GROUPBY 1 @y REDUCE MIN 1 @f AS f', ['y', null, 'f', '10']);
   await allAggregate('SORTBY 1 @f MAX 1 LIMIT 1 1', ['f', '11']);
+  // A flush at either release removes the scripts of both, and a script that the old release has loaded outlives it.
+  const load = async (at: number, source: string) => String(await cluster.node(at).call('SCRIPT', 'LOAD', source));
+  for (const at of [0, 1]) {
+    const shas = [await load(0, 'return 0'), await load(1, 'return 1')];
+    for (const [i, sha] of shas.entries()) assert.deepEqual(await cluster.callAll('EVALSHA', sha, 0), [i, i, i]);
+    await cluster.node(at).call('SCRIPT', 'FLUSH');
+    for (const sha of shas) assert.deepEqual(await cluster.callAll('SCRIPT', 'EXISTS', sha), [[0], [0], [0]]);
+  }
+  const kept = await load(2, 'return 2');
   await upgrade(cluster.node(1));
   await upgrade(cluster.node(2));
+  assert.deepEqual(await cluster.callAll('EVALSHA', kept, 0), [2, 2, 2]);
   await allCount(KEYS.length);
   await allAggregate('SORTBY 1 @f MAX 1 LIMIT 1 1', ['f', '11']);
   await cluster.node(1).call('DEL', ...KEYS);
