@@ -7,7 +7,6 @@ import type { TlsOptions, Transport } from '../ports/transport.ts';
 import type { KeyGroup } from '../ring/key-groups.ts';
 import type { Store } from '../store/store.ts';
 import type { Secrets } from './bus/credentials.ts';
-import type { Versions } from './bus/handshake.ts';
 import type { ListChanges } from './consensus/list-changes.ts';
 import type { AddressOptions } from './discovery/own-address.ts';
 import type { Tick } from './events/cluster-events.ts';
@@ -46,8 +45,6 @@ export interface ClusterDeps extends BasicPorts {
   /** Returns true if `site-owner` gives the key group to another site. */
   isOwnedElsewhere: (group: KeyGroup) => boolean;
   tick: Tick;
-  /** The versions of the bus protocol that this node supports. The default is all versions. */
-  busVersions?: Versions;
   /** Messages with more bytes than this are sent in parts (`cluster/bus/fragments`). */
   partBytes?: number;
 }

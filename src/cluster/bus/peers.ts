@@ -39,8 +39,6 @@ export interface UnackedFrame {
 export class Peer {
   readonly id: string;
   link: Link | null = null;
-  /** The protocol version of the latest link, or null if there has been none. */
-  version: number | null = null;
   state: PeerState = 'down';
   /**
    * True if the peer has been silent for so long that no request waits for it any more. The peer is still sent every
@@ -233,7 +231,6 @@ export class Peers {
     const peer = this.get(link.nodeId);
     const was = peer.isHealthy;
     peer.link = link;
-    peer.version = link.version;
     peer.clock = -1;
     peer.hasRestarted = peer.isGone;
     peer.isGone = false;

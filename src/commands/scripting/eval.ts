@@ -76,7 +76,6 @@ function bodyOf(c: CommandContext, how: By): Argv {
   if (how === 'sha') {
     script = server.scripts.cache.get(sha) ?? server.scripts.cache.get((sha = sha.toLowerCase()));
     if (script === undefined && !SHA1.test(sha)) throw NO_SCRIPT;
-    if (script === undefined) server.scripts.exchange?.copyFromOldPeers(sha);
   } else if (how === 'source') {
     const { buf, offsets } = argv;
     if (!client.transaction?.hasScript) client.scriptSince = server.clock.monotonic();

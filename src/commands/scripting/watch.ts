@@ -46,7 +46,7 @@ function lookUp({ argv, keys }: CommandContext, db: number, i: number): StoredKe
   return keys.objectOf(keys.databasesByNumber[db], argv.str(i), argv.slot(i, keys.groups));
 }
 
-/** Returns the version token of a key. For a missing key this is the short form, which nodes before 0.8.0 use. */
+/** Returns the version token of a key. For a missing key this is the short form, which `takeMarks` extends. */
 function markOf(keys: WritableKeyspace, o: StoredKey | null): string {
   if (o === null || o.type === NONE) return `-${o?.contextHash() ?? 0}`;
   // The token of an expired key has no hash, because the key's later removal must not count as a change.

@@ -3,7 +3,7 @@
  * one at a time (`APPLY`, `FILTER`), and ends in a step that collects them (`collectors.ts`).
  *
  * Each node parses the arguments for itself, and the rows of the first stage travel without their names. So all nodes
- * must make the same plan, and a change to the first stage or its slots needs new `rules` (`services/search/messages`).
+ * must make the same plan, and a change to the first stage or its slots needs a new version of the bus protocol.
  *
  * A plan may have some things that Redis refuses:
  * - a second `SORTBY`, or one by a property that is made only after a `LIMIT`, which then begins a step of its own;

@@ -7,7 +7,6 @@
  * (`services/pubsub/message-order`).
  */
 import { breaks } from '../../base/planted-bugs.ts';
-import { BACKUP_MESSAGES_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
 import type { Server } from '../../services/context.ts';
 import { BEGIN, END, type Mark, NO_CONNECTION } from '../../services/pubsub/pubsub.ts';
@@ -95,7 +94,7 @@ export class Publisher {
    * There is no begin marker, because the announcement that it would wait for may be lost with this node.
    */
   backupMessages({ originPeer }: InternalClient): readonly Published[] {
-    if (!this.hasPublished || (originPeer?.version ?? 0) < BACKUP_MESSAGES_VERSION) return NO_MESSAGES;
+    if (!this.hasPublished || originPeer === null) return NO_MESSAGES;
     return this.endMarker === null ? this.published : [...this.published, this.endMarker];
   }
 

@@ -10,7 +10,6 @@
  * A node that misses `DELIVERY_MS` is *overdue*, and no reply waits for it until it has caught up.
  */
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { DELIVERY_ACK_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Link } from '../../cluster/bus/link.ts';
 import { ASK_DELIVERED, DELIVERED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -155,7 +154,7 @@ export class DeliveryAcks {
 
 /** Returns true if a peer can be expected to acknowledge a request. */
 function acknowledges({ link, state }: Peer): boolean {
-  return link !== null && link.version >= DELIVERY_ACK_VERSION && state === 'alive';
+  return link !== null && state === 'alive';
 }
 
 function openGates({ unsent, unacked }: Destination): void {

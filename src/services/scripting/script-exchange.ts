@@ -7,9 +7,6 @@
  *
  * Scripts are only in memory. The floors of flushes (`load-history.ts`) are stored too, because the nodes that know a
  * flush may all restart while another node, which has missed it, keeps running.
- *
- * Stamps stand at the end of `TELL_SCRIPT` and of the response to `ASK_SCRIPT`, where a node of 0.8.0 ignores them. A
- * script that comes without stamps counts as loaded at this node.
  */
 import { hash } from 'node:crypto';
 import { ByteReader, type ByteWriter, encode } from '../../base/bytes.ts';
@@ -43,7 +40,7 @@ export class ScriptExchange {
   private readonly takenFrom = new WeakSet<Peer>();
   /** True if this node has had the scripts of all reachable peers since it last waited for its links. */
   private hasCaughtUp = false;
-  /** The requests for sources that no command waits for, by SHA1. They never reject. */
+  /** The requests for the sources of offered scripts, by SHA1. They never reject. */
   private readonly requests = new Map<string, Promise<unknown>>();
   /** The commands that wait for this node's links, oldest first, each with its deadline in monotonic ms. */
   private readonly waiters = new Set<{ until: number; resolve: () => void }>();
@@ -61,8 +58,7 @@ export class ScriptExchange {
     rpc.on(TELL_SCRIPT, (peer, r) => void this.readScript(peer, r, r.u8() === 1, false));
     rpc.on(ASK_SCRIPT, (_, r, w) => this.answerRequest(r, w));
     rpc.on(OFFER_SCRIPTS, (peer, r) => this.takeOffer(peer, readOffer(r)));
-    // The empty request of 0.8.0 does not say which loads it follows. It raises no floor, since it may arrive late.
-    rpc.on(FORGET_SCRIPTS, (_, r, w) => (r.done ? cache.clear() : writeStamps(w, this.report())));
+    rpc.on(FORGET_SCRIPTS, (_peer, _r, w) => writeStamps(w, this.report()));
   }
 
   async open(engine: Pick<Engine, 'getMeta' | 'setMeta'>): Promise<void> {
@@ -86,7 +82,7 @@ export class ScriptExchange {
 
   /** True if this node has started, and a reachable peer has yet to offer some of its scripts. */
   get isCatchingUp(): boolean {
-    const isAwaited = (peer: Peer) => peer.mayAnswer && !this.takenFrom.has(peer) && !this.offers.oldPeers.has(peer);
+    const isAwaited = (peer: Peer) => peer.mayAnswer && !this.takenFrom.has(peer);
     return !this.hasCaughtUp && this.peers().some(isAwaited);
   }
 
@@ -123,21 +119,9 @@ export class ScriptExchange {
     if (this.awaitsLinks) await this.waitForLinks();
     const asked = this.peers().map(async (peer) => {
       if (!(await this.request(peer, sha, isEval))) throw new Error('the peer does not have the script');
-      // The other nodes get no offer of this script from a node of 0.8.0.
-      if (this.offers.oldPeers.has(peer) && this.cache.isLoaded(sha)) this.offers.offer(sha);
       return true;
     });
     return Promise.any(asked).catch(() => false);
-  }
-
-  /** Fetches a script that a client has named, even if it runs elsewhere, because nodes of 0.8.0 offer no scripts. */
-  copyFromOldPeers(sha: string): void {
-    if (this.offers.oldPeers.size > 0 && !this.requests.has(sha)) this.noteRequest(sha, this.fetch(sha, false));
-  }
-
-  private noteRequest(sha: string, request: Promise<unknown>): void {
-    const forget = () => this.requests.delete(sha);
-    this.requests.set(sha, request.then(forget, forget));
   }
 
   private async request(peer: Peer, sha: string, isEval: boolean): Promise<boolean> {
@@ -166,11 +150,6 @@ export class ScriptExchange {
     const { cache } = this;
     const source = Buffer.from(r.str(), 'latin1');
     const sha = hash('sha1', source);
-    // A load at a node of 0.8.0 is not passed on, because the offer could arrive behind that node's next flush.
-    if (r.done) {
-      cache.put(source, isLoaded, sha);
-      return true;
-    }
     if (isEval) cache.put(source, false, sha, []);
     return this.adopt(peer, { sha, source }, isLoaded, readStamps(r)) || isEval;
   }
@@ -200,7 +179,8 @@ export class ScriptExchange {
     if (known !== undefined) return void this.adopt(peer, known, true, stamps);
     if (this.cache.history.unflushed(stamps).length === 0) return;
     const request = this.request(peer, sha, false);
-    this.noteRequest(sha, request);
+    const forget = () => this.requests.delete(sha);
+    this.requests.set(sha, request.then(forget, forget));
     await request.catch((error) => {
       // A script that this node has too little memory to compile must not hold up the others.
       if (!(error instanceof ReplyError)) throw error;
@@ -222,9 +202,9 @@ export class ScriptExchange {
     if (this.awaitsLinks) await this.waitForLinks();
     const reports = new Map<Peer, Stamps>();
     const ask = async (peer: Peer) => {
+      // A node of 0.9.0 needs the byte, because it clears its cache on an empty request.
       const r = await rpc.call(peer, FORGET_SCRIPTS, (w) => w.u8(1), ANSWER_MS);
-      // A node of 0.8.0 has emptied its cache, and reports nothing.
-      if (!r.done) reports.set(peer, readStamps(r));
+      reports.set(peer, readStamps(r));
     };
     await Promise.allSettled(this.peers().map(ask));
     // A loader's own report counts. Its further loads have followed the flush, for example in the same transaction.

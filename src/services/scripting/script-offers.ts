@@ -7,7 +7,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { type CallError, OFFER_SCRIPTS, type Rpc } from '../../cluster/bus/rpc.ts';
+import { OFFER_SCRIPTS, type Rpc } from '../../cluster/bus/rpc.ts';
 import { readStamps, type Stamps, writeStamps } from './load-history.ts';
 import { bytesOf, type ScriptStore } from './script-store.ts';
 
@@ -56,8 +56,6 @@ interface Backlog {
 
 export class ScriptOffers {
   private readonly backlogs = new Map<Peer, Backlog>();
-  /** The linked peers of 0.8.0, which neither take nor make offers. */
-  readonly oldPeers = new Set<Peer>();
   private nextRetryAt = 0;
   private readonly cache: ScriptStore;
   private readonly rpc: Rpc;
@@ -69,13 +67,11 @@ export class ScriptOffers {
 
   onLinkUp(peer: Peer): void {
     const backlog: Backlog = { shas: new Set(), owed: 0, needsFloors: true, isSending: false, unconfirmed: null };
-    this.oldPeers.delete(peer);
     this.backlogs.set(peer, backlog);
     this.startOver(peer, backlog);
   }
 
   onLinkDown(peer: Peer): void {
-    this.oldPeers.delete(peer);
     this.backlogs.delete(peer);
   }
 
@@ -117,10 +113,8 @@ export class ScriptOffers {
         await this.rpc.call(peer, OFFER_SCRIPTS, (w) => writeOffer(w, offer), OFFER_MS);
         backlog.unconfirmed = null;
       }
-    } catch (error) {
-      if (!(error as CallError).isUnknown || this.backlogs.get(peer) !== backlog) return;
-      this.backlogs.delete(peer);
-      this.oldPeers.add(peer);
+    } catch {
+      // The offer stays unconfirmed, and `sweep` repeats it.
     } finally {
       backlog.isSending = false;
     }

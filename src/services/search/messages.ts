@@ -36,15 +36,10 @@ export interface Question {
   readonly countsTerms?: boolean;
   /** The sum of those statistics, for the scores. Without it, each node uses its own. */
   readonly counts?: Counts;
-  /** The rules by which an aggregation is planned. A node of 0.8.0 answers only if they are `AGGREGATION_RULES`. */
-  readonly rules?: number;
 }
 
 /** A question as a command asks it. */
-export type Asked = Omit<Question, 'task' | 'rules'>;
-
-/** The bus version that has last changed how an aggregation is planned. */
-export const AGGREGATION_RULES = 9;
+export type Asked = Omit<Question, 'task'>;
 
 export interface Answer extends Found {
   failures: number;

@@ -23,7 +23,7 @@ import { Definitions, nameOfId } from '../metadata/index-definitions.ts';
 import { Answers, type Job } from './answers.ts';
 import { Cursors, type Table } from './cursors.ts';
 import { Indexes } from './indexes.ts';
-import { AGGREGATION_RULES, type Answer, type Asked, bytesOfQuestion, lengthOf, type Question } from './messages.ts';
+import { type Answer, type Asked, bytesOfQuestion, lengthOf, type Question } from './messages.ts';
 import { Scatter, type SearchesDeps } from './scatter.ts';
 
 /** With this many hits outside a page, the page's keys are found first, so that the other hits are not read. */
@@ -103,7 +103,7 @@ export class Searches {
   /** Runs an aggregation. The caller must release the memory of the table. */
   aggregate(asked: Asked): Promise<{ plan: Plan; table: Table }> {
     return this.withIndexer(asked, async (indexer, allowance) => {
-      const question: Question = { ...asked, task: 'aggregate', rules: AGGREGATION_RULES };
+      const question: Question = { ...asked, task: 'aggregate' };
       const job = this.answers.parse(question, indexer.schema, allowance) as Job & { task: 'aggregate' };
       const plan = job.search;
       const arrived = new Allowance(this.answers.rowMemory);

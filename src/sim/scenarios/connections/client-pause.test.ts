@@ -4,7 +4,6 @@
  * has left. That holds at whichever node the client is connected.
  */
 import assert from 'node:assert/strict';
-import { MIN_BUS_VERSION, PAUSED_STATUS_VERSION } from '../../../cluster/bus/handshake.ts';
 import type { Machine } from '../../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../../effort.ts';
 import { GroupScene } from '../../scenes/group-scene.ts';
@@ -71,19 +70,6 @@ for (const [nodes, tag] of cases<[number, string]>(
           }
     });
   });
-
-test('a node of the last release gets the replies of its paused commands', () => {
-  const s = new GroupScene(3, {
-    tamper: (ports) => {
-      ports.busVersions = [MIN_BUS_VERSION, PAUSED_STATUS_VERSION - 1];
-    },
-  });
-  return s.play(async () => {
-    const [paused, at] = s.homes('k');
-    for (const pauseMs of [200, 2000])
-      assert.equal(await effectsOf(s, { tag: '{k}', paused, at }, WRITES[1], pauseMs, null), 1);
-  });
-});
 
 /** Runs `play` with the coordinator of the keys that begin with `tag`, and another node. */
 function withCoordinator(tag: string, play: (s: GroupScene, coordinator: Machine, other: Machine) => Promise<void>) {

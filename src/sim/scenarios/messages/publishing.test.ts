@@ -1,10 +1,8 @@
 // @isolation simulated
 /** A publisher's reply waits for the delivery of its messages, and never comes without them. */
 import assert from 'node:assert/strict';
-import { DELIVERY_ACK_VERSION, MIN_BUS_VERSION } from '../../../cluster/bus/handshake.ts';
 import { MAX_BACKUP_MESSAGE_BYTES } from '../../../server/forwarding/backup-reply.ts';
 import { DELIVERY_MS } from '../../../services/pubsub/delivery-acks.ts';
-import type { ClusterOptions } from '../../cluster.ts';
 import { cases, scaledTest, test } from '../../effort.ts';
 import { KINDS, type Line, PubSubScene } from '../../scenes/pubsub-scene.ts';
 
@@ -22,13 +20,6 @@ const transaction = (pub: string, message: string, ...keys: string[]): Line[] =>
 const script = (use: string, pub: string, message: string, key: string): Line[] => [
   ['EVAL', `redis.call('${use}', KEYS[1]); return redis.call('${pub}', 'c', ARGV[1])`, '1', key, message],
 ];
-
-/** Makes the node with this index speak the bus of the last release. */
-const withOldNode = (old: number): Partial<ClusterOptions> => ({
-  tamper: (ports, { index }) => {
-    if (index === old) ports.busVersions = [MIN_BUS_VERSION, DELIVERY_ACK_VERSION - 1];
-  },
-});
 
 for (const [nodes, resp] of cases(
   [[3, 2]],
@@ -104,19 +95,6 @@ for (const fault of ['block', 'pause', 'kill'] as const)
     });
   });
 
-test('no publisher waits for a node of the last release', () => {
-  const scene = new PubSubScene(3, withOldNode(2));
-  return scene.play(async () => {
-    const [here, , old] = scene.machines;
-    const listener = await scene.wire(old);
-    const speaker = await scene.wire(here);
-    await listener.ask('SUBSCRIBE c');
-    scene.delay(here, old, SLOW_MS);
-    assert.ok((await scene.timed(speaker.ask('PUBLISH c m')))[1] < PROMPT_MS);
-    assert.deepEqual(await listener.take(1), ['message c m']);
-  });
-});
-
 /** Sends commands whose coordinator replicates their writes and then fails. Returns the replies and the messages. */
 async function loseCoordinator(
   scene: PubSubScene,
@@ -172,13 +150,5 @@ test('a command whose messages are too large for its backup reply is in doubt wh
     const { replies, messages } = await loseCoordinator(scene, 'kill', (key) => [['EVAL', source, '1', key]]);
     assert.match(replies[0], /^-NOREPLICAS_INDOUBT/);
     assert.deepEqual(messages, []);
-  });
-});
-
-test('a node of the last release gets backup replies without messages, which it could not read', () => {
-  const scene = new PubSubScene(3, withOldNode(0));
-  return scene.play(async () => {
-    const seen = await loseCoordinator(scene, 'kill', (key) => transaction('PUBLISH', 'm', key));
-    assert.deepEqual(seen, { replies: ['1 1'], messages: [] });
   });
 });

@@ -2,8 +2,6 @@
 /** Loaded scripts outlive restarts and changes of members, and a flush removes exactly the loads before it. */
 import assert from 'node:assert/strict';
 import { hash } from 'node:crypto';
-import type { ByteWriter } from '../../../base/bytes.ts';
-import { FORGET_SCRIPTS, TELL_SCRIPT } from '../../../cluster/bus/rpc.ts';
 import { type Machine, SimCluster } from '../../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../../effort.ts';
 import { CALM } from '../../world/network.ts';
@@ -162,28 +160,6 @@ longTest('a load directly behind a flush stays, in a pipeline and in a transacti
         await s.time.sleep(200);
         s.expectCached(['x']);
       }
-  }),
-);
-
-longTest('a load in the form of 0.8.0 is offered over new links, and such a flush empties only its receiver', () =>
-  play(3, async (s, [a, b, c]) => {
-    const { rpc, peers } = a.server!.routing!.cluster;
-    const tell = async (what: number, fill: (w: ByteWriter) => void) => {
-      await rpc.call(peers.get(b.server!.nodeId), what, fill, LIMIT_MS);
-      await s.time.sleep(200);
-    };
-    await tell(TELL_SCRIPT, (w) => {
-      w.u8(1);
-      w.str(sourceOf('x'));
-    });
-    s.expectCached([], [a, c]);
-    s.kill(c);
-    await s.startUntilReady(c);
-    await s.time.sleep(200);
-    s.expectCached(['x']);
-    await tell(FORGET_SCRIPTS, () => {});
-    s.expectCached([], [b]);
-    s.expectCached(['x'], [a, c]);
   }),
 );
 
