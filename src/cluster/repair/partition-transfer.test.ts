@@ -4,8 +4,10 @@
  * former replicas must not send again what the new replicas already have.
  */
 import assert from 'node:assert/strict';
+import { CATCHING_UP } from '../../background/task.ts';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
 import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
+import { withLimits } from '../../sim/faults/limits.ts';
 import { SLOW_DISK } from '../../sim/world/disk.ts';
 
 const KEYS = scaled(2000, 6000);
@@ -109,6 +111,31 @@ longTest(
     });
   },
 );
+
+for (const [batchKeys, backlog] of [
+  [20, CATCHING_UP],
+  [KEYS, 0],
+])
+  longTest(
+    `partitions that have moved away are dropped with a backlog of ${backlog} if a batch has ${batchKeys} keys`,
+    () =>
+      withLimits({ 'stray-batch-keys': batchKeys }, async () => {
+        const s = new Moves(1, 3, 16);
+        await s.run(async () => {
+          const { handoff } = s.up[0].server!.store.scheduler.tasks;
+          const runPiece = handoff.runPiece.bind(handoff);
+          const seen = new Set<number>();
+          handoff.runPiece = (work) => {
+            seen.add(handoff.backlog());
+            return runPiece(work);
+          };
+          await s.join();
+          await s.settled();
+          await s.cluster.time.sleep(1000);
+          assert.deepEqual([[...seen], handoff.backlog()], [[backlog], 0]);
+        });
+      }),
+  );
 
 longTest('a node leaves: its keys are sent once to their new replicas', async () => {
   const s = new Moves(2, 4);

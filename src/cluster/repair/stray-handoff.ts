@@ -69,6 +69,8 @@ export class StrayHandoff {
   private unchecked: { layout: number; groups: KeyGroups; partitions: Set<number> } | null = null;
   /** The result of `foreignPartitions`, and the ring's epoch for which it holds. */
   private foreign = { epoch: -1, partitions: [] as number[] };
+  /** True while `handAllOver` works on partitions of which one has more keys than a batch. */
+  private hasLargePartition = false;
   private readonly deps: RepairDeps;
   private readonly keys: WritableKeyspace;
   private readonly task: Task;
@@ -78,13 +80,20 @@ export class StrayHandoff {
     this.deps = deps;
     this.keys = deps.store.keys;
     this.task = deps.store.scheduler.tasks.handoff;
-    // A node that has left the cluster cannot be stopped until its handoff ends, so it gives the handoff priority.
-    // Clients wait for the keys that have moved into or out of a key group.
-    this.task.backlog = () =>
-      deps.listChanges.isHandingOver ? 1 : this.deps.ring.isMember(this.deps.peers.self) ? 0 : 2 * CATCHING_UP;
+    this.task.backlog = () => this.backlog;
     this.stats = stats;
     deps.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));
     deps.rpc.on(ASK_KEYS_HELD, (_, r, w) => this.onAskKeys(r, w));
+  }
+
+  private get backlog(): number {
+    const { listChanges, ring, peers } = this.deps;
+    // Clients wait for the keys that have moved into or out of a key group.
+    if (listChanges.isHandingOver) return 1;
+    // A node that has left the cluster cannot be stopped until its handoff ends.
+    if (!ring.isMember(peers.self)) return 2 * CATCHING_UP;
+    // Large partitions that have moved away would otherwise keep their memory and disk for longer than the move took.
+    return this.hasLargePartition ? CATCHING_UP : 0;
   }
 
   /** The number of partitions of which this node holds keys without being one of their replicas. */
@@ -147,11 +156,13 @@ export class StrayHandoff {
       if (homes.length === 0 || owners.length < homes.length) continue;
       list.push({ p, groups, homes, owners, sums: new Float64Array(TREE_BUCKETS), lacks: [] });
     }
+    this.hasLargePartition = list.some(({ p }) => this.deps.trees.tree(p).count() > STRAY_KEYS.value);
     for (let i = 0; i < list.length; i += ASKED_PARTITIONS.value) {
       const some = list.slice(i, i + ASKED_PARTITIONS.cap(list.length - i));
       await this.task.runPiece(() => this.askBuckets(some));
       while (some.length > 0) await Promise.all(some.splice(0, this.sideBySide(some)).map((s) => this.handOver(s)));
     }
+    this.hasLargePartition = false;
   }
 
   /** True if this node, which is no member, has or awaits a copy of a key, even one that its Merkle trees lack. */
