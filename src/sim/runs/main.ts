@@ -10,7 +10,7 @@ import { USUAL, withShare } from '../clients/workload.ts';
 import type { Limits } from '../faults/limits.ts';
 import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS } from '../faults/nemesis.ts';
 import { runOperators } from '../faults/operators.ts';
-import { cellsOf, playCell } from '../scenes/connection-ends.ts';
+import { cellsOf, playCell } from './end-scenes.ts';
 import { HELP } from './help.ts';
 import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';

@@ -1,12 +1,12 @@
 // @isolation simulated
 /**
  * The matrix of connection ends: what has run, and which replies have arrived, for each kind of wait and each kind of
- * end. `scenes/connection-ends.ts` plays the cells, and `playCell` explains their notation. The columns are in the order
+ * end. `runs/end-scenes.ts` plays the cells, and `playCell` explains their notation. The columns are in the order
  * of its `ENDS`. A cell with `|` has a race, and both results are right.
  */
 import assert from 'node:assert/strict';
 import { laterTest, test, tiers } from '../../effort.ts';
-import { ENDS, type EndName, isPossible, playCell, WAITS, type WaitName } from '../../scenes/connection-ends.ts';
+import { ENDS, type EndName, isPossible, playCell, WAITS, type WaitName } from '../../runs/end-scenes.ts';
 
 const ONE_NODE = `
   wait         half     FIN+RST  reset    QUIT     KILL     garbage  limit    timeout  away     shutdown
