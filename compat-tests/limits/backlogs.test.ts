@@ -13,7 +13,7 @@ const SOME_TIME_MS = 1e12;
 
 interface Row {
   /** The list or sorted set that holds the jobs. */
-  state: 'completed' | 'wait' | 'failed';
+  state: 'completed' | 'wait' | 'failed' | 'active' | 'delayed';
   /** True if the jobs are the pending children of the job `parent`. */
   hasParent?: boolean;
   run(queue: Queue): Promise<unknown>;
@@ -31,11 +31,19 @@ async function completeOne(queue: Queue): Promise<void> {
   }).finally(() => worker.close());
 }
 
+async function moveStalled(queue: Queue): Promise<void> {
+  const worker = new Worker(queue.name, async () => {}, { connection: queue.opts.connection, autorun: false });
+  await worker['moveStalledJobsToWait']().finally(() => worker.close(true));
+}
+
 const ROWS: Record<string, Row> = {
   removeOnComplete: { state: 'completed', run: completeOne, left: { completed: 1000 } },
   clean: { state: 'completed', run: (queue) => queue.clean(0, 0), left: {} },
   drain: { state: 'wait', run: (queue) => queue.drain(), left: {} },
   retryJobs: { state: 'failed', run: (queue) => queue.retryJobs(), left: { waiting: JOBS } },
+  promoteJobs: { state: 'delayed', run: (queue) => queue.promoteJobs(), left: { waiting: JOBS } },
+  obliterate: { state: 'wait', run: (queue) => queue.obliterate(), left: {} },
+  stalled: { state: 'active', run: moveStalled, left: { waiting: JOBS } },
   remove: { state: 'wait', hasParent: true, run: (queue) => queue.remove('parent'), left: {} },
 };
 
@@ -50,9 +58,10 @@ async function fill(redis: Redis, prefix: string, { state, hasParent }: Row): Pr
     const [keys, scored] = [ids.map((id) => prefix + id), ids.flatMap((id) => [id, id])];
     await Promise.all([
       Promise.all(keys.map((key) => redis.hset(key, hasParent ? { ...job, parentKey } : job))),
-      state === 'wait'
+      state === 'wait' || state === 'active'
         ? redis.call('LPUSH', [prefix + state, ...ids])
         : redis.call('ZADD', [prefix + state, ...scored]),
+      state === 'active' && redis.sadd(`${prefix}stalled`, ids),
       hasParent && redis.sadd(`${parentKey}:dependencies`, keys),
     ]);
   }
@@ -72,6 +81,6 @@ for (const count of [1, 3])
       await row.run(queue);
       const left = Object.entries(await queue.getJobCounts()).filter(([, jobs]) => jobs > 0);
       assert.deepEqual(Object.fromEntries(left), row.left, name);
-      assert.equal(await redis.exists(`bull:${name}:1`), name === 'retryJobs' ? 1 : 0, name);
+      assert.equal(await redis.exists(`bull:${name}:1`), row.left.waiting ? 1 : 0, name);
     }
   });

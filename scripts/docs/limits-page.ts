@@ -261,8 +261,7 @@ const scripts = () => [
       disk.`,
     `It crosses a [group's](../GROUPS.md) border, or is a transaction on a group and contains \`SELECT\`.`,
     `A script that has written or published runs for ${time(base.SCRIPT_OVERRUN_MS)} beyond \`busy-reply-threshold\`,
-      unless that is 0. In a cluster, a script with more than 20,000 writes is ended earlier, so that its undo ends before
-      the peers stop waiting. It has at least 7 s by default.`,
+      unless that is 0.`,
     `A script exceeds its own memory or the reply limit, or writes to a key that another site owns.`,
     `A script calls a search command, or a command of Redis that Gramme lacks.`,
     `In a cluster, it calls \`SWAPDB\`, or a script flushes. If groups are configured, a transaction can't flush

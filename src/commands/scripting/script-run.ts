@@ -16,7 +16,7 @@ import {
   WAITS_TOO_OFTEN,
 } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
-import { BUSY_MARGIN_MS, MAX_SCRIPT_WAITS, SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
+import { MAX_SCRIPT_WAITS, SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
 import { SeededNumbers } from '../../base/seeded-numbers.ts';
 import { isAbsent } from '../../config/absent-commands.ts';
 import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
@@ -40,21 +40,6 @@ const SLICE_MS = 20;
  * a cluster keeps receiving writes, so the script would otherwise restart for ever.
  */
 export const MAX_LOST_PAUSES = 3;
-
-/** Undoing a script takes at most this many ms for each change, and at most this share of the time that it has run. */
-const UNDO_MS_PER_CHANGE = 0.05;
-const UNDO_SHARE = 1 / 2;
-
-/**
- * Returns for how many ms a script may keep other clients waiting. Its undo must end before the node's peers stop
- * waiting, because they would otherwise fail over, and run the script again at each of them.
- * @param changes the number of changes to keys that would have to be undone while peers wait
- */
-export function timeLimitMs(busyAfterMs: number, changes: number): number {
-  const usual = busyAfterMs + SCRIPT_OVERRUN_MS;
-  const withUndo = usual + BUSY_MARGIN_MS / 2;
-  return Math.min(usual, Math.max(withUndo - UNDO_MS_PER_CHANGE * changes, withUndo / (1 + UNDO_SHARE)));
-}
 
 /** The commands that a script calls draw from this stream of its seed, and `math.random` from another. */
 const COMMANDS_STREAM = 1;
@@ -87,8 +72,6 @@ export class Run implements ScriptHost {
   /** The times at which the script began, and at which it continued after a pause, in ms of the monotonic clock. */
   readonly began: number;
   private wentOn: number;
-  /** The number of changes to keys that the node had made when the run began. */
-  private readonly eventsBefore: number;
   private readonly mayPause: boolean;
   private hasWritten = false;
   /** True if a call that writes or publishes has succeeded. */
@@ -111,7 +94,6 @@ export class Run implements ScriptHost {
     this.now = c.now;
     this.isPart = c.whole !== c.argv;
     this.wentOn = c.server.clock.monotonic();
-    this.eventsBefore = c.keys.stats.events;
     this.unnamedKeys = new UnnamedKeys(c, this.wentOn);
     this.mayPause = (c.client.progress?.lostPauses ?? 0) < MAX_LOST_PAUSES;
     this.began = (this.mayPause ? c.client.progress?.began : null) ?? this.wentOn;
@@ -325,13 +307,12 @@ export class Run implements ScriptHost {
    * the script ends or is stopped.
    */
   interrupt(mayPause: boolean): boolean {
-    const { allKeys, clock, config } = this.c.server;
+    const { clock, config } = this.c.server;
     const now = clock.monotonic();
     if (this.c.lookahead?.isOver(now)) throw new RunAgain();
     const busyAfter = config.num('busy-reply-threshold');
     if (busyAfter === 0 || now - this.began < busyAfter) return false;
-    const changes = allKeys.isAlone ? 0 : this.c.keys.stats.events - this.eventsBefore;
-    const limitMs = timeLimitMs(busyAfter, changes);
+    const limitMs = busyAfter + SCRIPT_OVERRUN_MS;
     if (this.c.lookahead !== null) {
       if (now - this.wentOn > limitMs) throw new RunAgain();
       return false;

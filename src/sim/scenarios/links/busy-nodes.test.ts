@@ -153,6 +153,33 @@ for (const [key, settings] of [
   });
 }
 
+longTest('a script that reaches its time limit signals progress before its undo, so that peers wait anew', async () => {
+  const s = new Busy({ scriptsTakeTime: true });
+  await s.run('k', async ([busy]) => {
+    const steps: string[] = [];
+    const { bus } = s.parts(busy);
+    const { undo } = busy.server!.keys;
+    const [signal, undoWrites] = [bus.sendSignOfLife.bind(bus), undo.undoFailedCommand.bind(undo)];
+    bus.sendSignOfLife = () => {
+      steps.push('signal');
+      signal();
+    };
+    undo.undoFailedCommand = () => {
+      steps.push('undo');
+      undoWrites();
+    };
+    const { text, ms } = await s.send(
+      busy,
+      'EVAL',
+      "redis.call('incr', KEYS[1]) while true do os.clock() for i = 1, 1e4 do end end",
+      '1',
+      'k',
+    );
+    assert.match(text, /took too long/);
+    assert.deepEqual(steps.slice(0, 2), ['signal', 'undo'], `after ${ms} ms`);
+  });
+});
+
 longTest('the limit follows busy-reply-threshold', async () => {
   const s = new Busy();
   await s.run('k', async ([busy, second]) => {

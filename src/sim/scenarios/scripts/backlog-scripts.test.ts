@@ -2,9 +2,7 @@
 /** A script that removes a whole backlog, as those of BullMQ do, takes little work for each key or is refused early. */
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
-import { BUSY_MARGIN_MS, SCRIPT_OVERRUN_MS } from '../../../base/limits.ts';
 import { NamedKeys } from '../../../commands/core/named-keys.ts';
-import { timeLimitMs } from '../../../commands/scripting/script-run.ts';
 import { Items } from '../../../crdt/core/items.ts';
 import type { Engine } from '../../../ports/engine.ts';
 import type { GrammeServer } from '../../../server/server.ts';
@@ -194,13 +192,6 @@ test('a script that removes the elements of a list one by one does not scan the 
     assert.ok(scans.mock.callCount() <= 40, `${scans.mock.callCount()} scans`);
     assert.deepEqual(await backlog.call('LRANGE', 'q:wait', 0, -1), elements);
   }));
-
-test('a script with many writes is ended early enough to be undone while its peers still wait', () => {
-  const waitMs = 5000 + SCRIPT_OVERRUN_MS + BUSY_MARGIN_MS;
-  assert.equal(timeLimitMs(5000, 20_000), 5000 + SCRIPT_OVERRUN_MS);
-  assert.ok(1.5 * timeLimitMs(5000, 1_000_000) < waitMs);
-  assert.ok(timeLimitMs(5000, 1_000_000) >= 7000);
-});
 
 /** Gives a simulated engine the sizes of its rows, which only an engine with files has. */
 function tellSizes(engine: Engine): void {
