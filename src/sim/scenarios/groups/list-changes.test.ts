@@ -69,11 +69,14 @@ for (const [verb, step, victim, how] of STEPS.flatMap((step, i) =>
         const { listPeers: send, peers } = machine.server!.routing!.cluster;
         const crashed = new Promise<void>((resolve) => {
           const { send: sendReport } = send;
+          let isMoving = false;
           send.send = (...args) => {
             sendReport.apply(send, args);
             peers.flush();
-            const reached = args[0].attempt !== null && hasReached(args[0].attempt.step, step);
-            if (reached && changes.move?.onlyMakesRoom === false) resolve();
+            const { attempt } = args[0];
+            isMoving ||= changes.move?.onlyMakesRoom === false;
+            // The last node to arrive ends the move at once, and so never reports that step.
+            if (isMoving && (attempt === null || hasReached(attempt.step, step))) resolve();
           };
         }).then(() => s[cuts[how]](machine));
         void s.call(s.machines[0], 'DYNAMO', 'GROUPS', verb, 'jobs', 'bull:');
