@@ -3,8 +3,8 @@
  *
  * Only what this file declares is a stable API. Its types therefore depend only on ioredis.
  */
-import type { Redis, RedisOptions } from 'ioredis';
-import { GrammeRedis } from './connect/gramme-redis.ts';
+import type { ChainableCommander, Redis, RedisOptions } from 'ioredis';
+import { open } from './connect/gramme-redis.ts';
 
 /** The options of ioredis, for all hosts. `port` applies to the hosts that name none. */
 export interface ConnectOptions extends Omit<RedisOptions, 'host' | 'path' | 'sentinels' | 'Connector'> {
@@ -18,33 +18,59 @@ export interface ConnectOptions extends Omit<RedisOptions, 'host' | 'path' | 'se
 /** A key, a value, or a word of a command's options. */
 export type Argument = string | number | Buffer;
 
-/** An ioredis client that moves between nodes. A write that may have run fails with the `code` `INDOUBT`. */
-export type GrammeClient<Mapping extends ReplyMapping = 'legacy'> = GrammeMethods<Mapping> & Redis<Mapping>;
+/**
+ * A client of the project's own ioredis that moves between nodes. The `code` of an error reply is its first word, and a
+ * write that may have run fails with the code `INDOUBT`.
+ */
+export type GrammeClient<Mapping extends ReplyMapping = 'legacy'> = GrammeMethods<Mapping> & Base<Mapping>;
 
-type ReplyMapping = NonNullable<RedisOptions['replyMapping']>;
+type ReplyMapping = 'legacy' | 'resp3';
+// biome-ignore lint/suspicious/noTsIgnore: only ioredis 5 has an error here
+/** @ts-ignore `Redis` has no type parameter in ioredis 5, where that branch is not taken. */
+type Base<Mapping extends ReplyMapping> = 'replyMapping' extends keyof RedisOptions ? Redis<Mapping> : Redis;
+
+type Key = string | Buffer;
+
+/** A pipeline or a transaction, which also has Dynamo's commands. */
+export interface GrammePipeline extends ChainableCommander {
+  dget(key: Key, ...options: Argument[]): this;
+  dgetBuffer(key: Key, ...options: Argument[]): this;
+  dset(key: Key, value: Argument, ...options: Argument[]): this;
+  ddel(key: Key, ...options: Argument[]): this;
+}
 
 export interface GrammeMethods<Mapping extends ReplyMapping = 'legacy'> {
-  /** Returns a further client, which starts at this client's node and shares its probes. */
+  /** Returns a further client, which starts at this client's node. */
   duplicate<Override extends Partial<RedisOptions> | undefined = undefined>(
     override?: Override,
   ): GrammeClient<Override extends { replyMapping: infer Other extends ReplyMapping } ? Other : Mapping>;
+  pipeline(commands?: unknown[][]): GrammePipeline;
+  multi(commands?: unknown[][]): GrammePipeline;
   /** Returns the context of a key and its siblings, the latest first. The options are `R n` and `TIMEOUT ms`. */
-  dget(key: string | Buffer, ...options: Argument[]): Promise<[context: string, siblings: string[]]>;
+  dget(key: Key, ...options: Argument[]): Promise<[context: string, siblings: string[]]>;
+  dgetBuffer(key: Key, ...options: Argument[]): Promise<[context: Buffer, siblings: Buffer[]]>;
   /**
    * Writes a version that replaces the siblings of `CONTEXT context`, and returns the new context. Without a context it
-   * adds a sibling. The other options are `W n`, `TIMEOUT ms`, `EX seconds` and `PX ms`.
+   * adds a sibling. The other options are `W n`, `TIMEOUT ms`, and one of `EX seconds`, `PX ms` and `KEEPTTL`.
    */
-  dset(key: string | Buffer, value: Argument, ...options: Argument[]): Promise<string>;
+  dset(key: Key, value: Argument, ...options: Argument[]): Promise<string>;
   /** Deletes the siblings of `CONTEXT context`, or without it the key, and returns the new context. */
-  ddel(key: string | Buffer, ...options: Argument[]): Promise<string>;
+  ddel(key: Key, ...options: Argument[]): Promise<string>;
   /**
    * Reads the siblings of a key, and replaces them by the result of `merge`, which it also returns. A result of null
-   * deletes them. Versions that others write meanwhile stay as siblings. A write in doubt is not repeated.
-   * @param options further options of `dset`, such as `'EX', 60`
+   * deletes them. The key keeps its TTL unless the options give one. Versions that others write meanwhile stay as
+   * siblings, and if those are too many, `merge` is called again. A write in doubt is not repeated.
+   * @param options those of `dget` and `dset`, such as `'R', 3, 'EX', 60`
    */
   update<T extends Argument | null>(
-    key: string | Buffer,
+    key: Key,
     merge: (siblings: string[]) => T | Promise<T>,
+    ...options: Argument[]
+  ): Promise<T>;
+  /** Does the same as `update`, with the siblings as bytes. */
+  updateBuffer<T extends Argument | null>(
+    key: Key,
+    merge: (siblings: Buffer[]) => T | Promise<T>,
     ...options: Argument[]
   ): Promise<T>;
 }
@@ -57,5 +83,5 @@ export function connect<Mapping extends ReplyMapping = 'legacy'>(
   hosts: readonly string[],
   options: ConnectOptions & { replyMapping?: Mapping } = {},
 ): GrammeClient<Mapping> {
-  return GrammeRedis.open(hosts, options) as unknown as GrammeClient<Mapping>;
+  return open(hosts, options) as unknown as GrammeClient<Mapping>;
 }

@@ -4,9 +4,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMANDS } from '../commands/index.ts';
 import { readHosts } from './addresses.ts';
-import { kindOf } from './command-kinds.ts';
-import type { Report } from './host.ts';
-import { isGood, type Known, preferredOf, verdictOn } from './verdicts.ts';
+import type { CircuitOptions } from './core/front.ts';
+import { RequestQueue } from './core/request-queue.ts';
+import { RequestReader } from './core/request-reader.ts';
+import { Scripts } from './core/scripts.ts';
+import { encode } from './core/values.ts';
+import { isGood, type Known, preferredOf, type Report, verdictOn } from './core/verdicts.ts';
 
 test('entries are names, addresses and URLs, and a URL speaks for all of them', () => {
   const entries = ['a', ' b:1 ', '::1', '[::2]:2', 'a:7000', 'rediss://u:p%2F@my_host/3'];
@@ -29,7 +32,11 @@ test('a bad entry is refused by its position, without its password', () => {
 });
 
 test("the commands that are sent again agree with the server's table", () => {
-  const kind = (...[name, ...args]: string[]) => kindOf({ name, args });
+  const kind = (...words: string[]) => {
+    const queue = new RequestQueue();
+    new RequestReader(queue, new Scripts(), {} as CircuitOptions).read(encode(words));
+    return queue.first!.kind;
+  };
   /** They are flagged as reads, but have effects, or are for the server's own use. */
   const others = ['ft.cursor del', 'ft.cursor read', 'dynamo allkeys', 'dynamo groups', 'watch|marks'];
   for (const top of COMMANDS)
@@ -45,7 +52,17 @@ test("the commands that are sent again agree with the server's table", () => {
 });
 
 function host(id: string, says: Partial<Report> = {}, known: Partial<Known> = {}): Known {
-  const report = { id, isFit: true, hasMajority: true, preferred: '', stopping: [], lost: [], busy: [], ...says };
+  const report = {
+    id,
+    isFit: true,
+    hasMajority: true,
+    preferred: '',
+    stopping: [],
+    lost: [],
+    busy: [],
+    saysGoodbye: true,
+    ...says,
+  };
   return { id, report, isServing: true, silentMs: 0, unfitMs: 0, ...known };
 }
 

@@ -1,33 +1,35 @@
-/** The errors with which `connect` ends a command that a lost connection has affected. Programs match their `code`. */
+/** Gives the errors of `connect` their `code`, which programs match. */
+import { LOST_LINK } from './core/answers.ts';
 
 /** The command may have run. */
 export const IN_DOUBT = 'INDOUBT';
-/** The command has changed nothing. */
+/** A lost connection has failed the command, which has changed nothing. */
 export const ABORTED = 'ABORTED';
 
-/** Matches the server's replies to a write that may have run, under either value of `in-doubt-code`. */
-const DOUBTFUL_REPLY = /^((NOREPLICAS_)?INDOUBT |ERR the script or transaction may have written)/;
+/** Matches the replies to a write that may have run, under either value of `in-doubt-code`. */
+const DOUBTFUL = /^((NOREPLICAS_)?INDOUBT |ERR the script or transaction may have written)/;
+const FIRST_WORD = /^[A-Z][A-Z\d_]*(?= |$)/;
 
 /** ioredis gives this text to a command whose connection has ended. */
-export const CLOSED = 'Connection is closed.';
+const CLOSED = 'Connection is closed.';
 
-/** Libraries know a lost connection by the text of ioredis. With another text, BullMQ would fail a job that is done. */
-export function inDoubt(): Error {
-  return Object.assign(new Error(CLOSED), { code: IN_DOUBT });
+export type Coded = Error & { code?: string };
+
+export function codeOf({ message }: Error): string | undefined {
+  return DOUBTFUL.test(message) ? IN_DOUBT : FIRST_WORD.exec(message)?.[0];
 }
 
-export function aborted(why: string): Error {
-  return Object.assign(new Error(`${ABORTED} ${why}`), { code: ABORTED });
+/** Returns true if a failure of a node has caused the error. */
+export const isOfFailure = (code: unknown) => code === IN_DOUBT || code === ABORTED;
+
+/** Returns the error that the program gets for one of ioredis. */
+export function withCode(error: Coded): Coded {
+  if (error.name !== 'ReplyError' || error.code !== undefined) return error;
+  // Libraries know a lost connection by the text of ioredis. With another text, BullMQ would fail a job that is done.
+  return Object.assign(error.message === LOST_LINK ? new Error(CLOSED) : error, { code: codeOf(error) });
 }
 
-/** Gives an error reply the code `INDOUBT` if its command may have run, and returns true in that case. */
-export function markIfInDoubt(reply: Error): boolean {
-  if (!DOUBTFUL_REPLY.test(reply.message)) return false;
-  Object.assign(reply, { code: IN_DOUBT });
-  return true;
-}
-
-/** Returns true if the server has sent this error, as opposed to a timeout or a lost connection. */
-export function isReply(error: unknown): error is Error {
-  return error instanceof Error && error.name === 'ReplyError';
+export function doubtsError(count: number): Coded {
+  const text = `${IN_DOUBT} the connection was lost before ${count} of its writes had a reply; they may have run`;
+  return Object.assign(new Error(text), { code: IN_DOUBT });
 }

@@ -1,90 +1,124 @@
-/** The client that `connect` returns: ioredis on a `Connection`, with methods for Dynamo's own commands. */
-import { Redis, type RedisOptions } from 'ioredis';
-import { type Address, readHosts, refuseOtherWays } from './addresses.ts';
-import { Connection } from './connection.ts';
-import { HostWatch } from './host-watch.ts';
-import { DrivenRedis } from './ioredis-internals.ts';
+/**
+ * The client that `connect` returns: the project's own ioredis, 5 or 6, on a circuit. It overrides only methods that
+ * ioredis declares, because a project gets the newest ioredis of our range.
+ */
+import { createHash } from 'node:crypto';
+import { type ChainableCommander, type Command, Redis } from 'ioredis';
+import { readHosts, refuseOtherWays } from './addresses.ts';
+import { CircuitConnector, connectors, type Options } from './connector.ts';
+import { Party } from './core/choice.ts';
+import { COMMANDS, UPDATES } from './dynamo-methods.ts';
+import { codeOf, IN_DOUBT, isOfFailure, withCode } from './errors.ts';
 import { quieten, withQuietCommands } from './quiet-promises.ts';
 
-/** A server that runs a script is silent for 5 s by default, and replies `BUSY` from then on. */
-const SILENCE_TIMEOUT_MS = 6000;
 const CONNECT_TIMEOUT_MS = 2000;
+const ignore = () => {};
 
-type Options = RedisOptions & { silenceTimeout?: number };
-type Word = string | number | Buffer;
-type Merged = Word | null;
+/** Only these members are typed, because the subclass gives some of them wider signatures than ioredis declares. */
+const Base = Redis as unknown as new (
+  options: Options,
+) => Pick<Redis, 'options' | 'status' | 'connect'> & {
+  sendCommand(command: Command, ...rest: unknown[]): Promise<unknown>;
+  disconnect(reconnect?: boolean): void;
+  defineCommand(name: string, definition: Parameters<Redis['defineCommand']>[1]): void;
+  pipeline(): ChainableCommander;
+  multi(...args: unknown[]): ChainableCommander | Promise<unknown>;
+};
 
-export class GrammeRedis extends DrivenRedis {
-  private readonly hostWatch: HostWatch<Connection>;
-  private readonly movingConnection: Connection;
+export function open(hosts: readonly string[], given: Options): Redis {
+  if (!((given.silenceTimeout ?? 1) > 0)) throw new TypeError('silenceTimeout must be a number of ms above 0');
+  const { addresses, options } = readHosts(hosts, given);
+  const party = new Party(false);
+  class Connector extends CircuitConnector {
+    constructor(own: Options) {
+      super(own, addresses, party);
+    }
+  }
+  options.connectTimeout ??= CONNECT_TIMEOUT_MS;
+  const all = { ...options, ...addresses[0], Connector: Connector as unknown as Options['Connector'] };
+  return new GrammeRedis(all) as unknown as Redis;
+}
 
-  /** @param parent the client that this one duplicates, or the addresses of a new one */
-  private constructor(options: Options, parent: GrammeRedis | readonly Address[]) {
-    super(options);
+class GrammeRedis extends Base {
+  /** The fields of this class have a prefix, so that they meet none of ioredis. */
+  private readonly grammeConnector: CircuitConnector;
+
+  constructor(options: Options) {
+    const { reconnectOnError: asked, scripts, lazyConnect = false } = options;
+    // A write that may have run is never sent again.
+    const reconnectOnError = asked && ((error: Error) => !isOfFailure(codeOf(error)) && asked(error));
+    super({ ...options, reconnectOnError, scripts: undefined, lazyConnect: true });
+    Object.assign(this.options, { scripts, lazyConnect });
+    this.grammeConnector = connectors.get(this.options)!;
+    this.grammeConnector.client = this as unknown as Redis;
     if (options.enableAutoPipelining) Object.setPrototypeOf(this, AUTO_PIPELINED);
-    const isDuplicate = parent instanceof GrammeRedis;
-    const { silenceTimeout = SILENCE_TIMEOUT_MS } = options;
-    this.hostWatch = isDuplicate ? parent.hostWatch : new HostWatch(parent, this.options, silenceTimeout);
-    this.movingConnection = new Connection(this, this.hostWatch, isDuplicate ? parent.movingConnection : null);
-    this.drive(this.movingConnection);
+    for (const [name, definition] of Object.entries(scripts ?? {})) this.defineCommand(name, definition);
+    if (!lazyConnect) this.connect().catch(ignore);
   }
 
-  static open(hosts: readonly string[], given: Options): GrammeRedis {
-    if (!((given.silenceTimeout ?? 1) > 0)) throw new TypeError('silenceTimeout must be a number of ms above 0');
-    const { addresses, options } = readHosts(hosts, given);
-    options.connectTimeout ??= CONNECT_TIMEOUT_MS;
-    return new GrammeRedis({ ...options, ...addresses[0] }, addresses);
+  /** Gives errors their `code`, and keeps a command that nobody awaits from ending the process after a failure. */
+  override sendCommand(command: Command, pipeline?: unknown): Promise<unknown> {
+    const { reject } = command;
+    const connector = this.grammeConnector;
+    let result: Promise<unknown> | undefined;
+    command.reject = (given: Error) => {
+      const error = withCode(given);
+      if (/^(exec|discard)$/i.test(command.name)) connector.previous?.forgetTransaction();
+      // The doubts of a lost link are reported together.
+      if (error.code === IN_DOUBT && error === given) process.nextTick(() => connector.reportError(error));
+      if (isOfFailure(error.code)) for (const promise of [command.promise, result]) promise?.catch(ignore);
+      reject.call(command, connector.cause ?? error);
+    };
+    result = super.sendCommand(command, pipeline);
+    return result;
   }
 
-  duplicate(override: RedisOptions = {}): GrammeRedis {
-    const options = { ...this.options, ...override };
-    const { host = this.options.host, port = this.options.port } = options;
-    refuseOtherWays(options);
-    if (!this.hostWatch.hosts.some(({ address }) => address.host === host && address.port === Number(port)))
+  duplicate(override: Options = {}): GrammeRedis {
+    const { Connector } = this.options;
+    const { host = this.options.host, port = this.options.port } = override;
+    refuseOtherWays({ ...override, Connector: override.Connector === Connector ? undefined : override.Connector });
+    if (!this.grammeConnector.addresses.some((address) => address.host === host && address.port === Number(port)))
       throw new TypeError('a duplicate has the hosts of its parent; call connect for another server');
-    return new GrammeRedis(options, this);
+    return new GrammeRedis({ ...this.options, ...override, Connector });
   }
 
-  multi(...args: unknown[]): unknown {
-    const result = Reflect.apply(Redis.prototype.multi, this, args);
-    return result instanceof Promise ? result : quieten(result, ['exec']);
+  /** Before ioredis 6.2, a client that waits for its next attempt neither ends nor fails its commands. One that connects does. */
+  override disconnect(reconnect = false): void {
+    super.disconnect(reconnect);
+    if (reconnect || this.status !== 'reconnecting') return;
+    this.connect().catch(ignore);
+    super.disconnect();
   }
 
-  defineCommand(...args: Parameters<Redis['defineCommand']>): void {
-    Redis.prototype.defineCommand.apply(this, args);
-    if (this.options.enableAutoPipelining) quieten(this, [args[0], `${args[0]}Buffer`]);
+  override defineCommand(name: string, definition: Parameters<Redis['defineCommand']>[1]): void {
+    super.defineCommand(name, definition);
+    const text = Buffer.from(definition.lua);
+    if (definition.readOnly)
+      this.grammeConnector.readOnlyScripts
+        .add(text.toString('latin1'))
+        .add(createHash('sha1').update(text).digest('hex'));
+    if (this.options.enableAutoPipelining) quieten(this, [name, `${name}Buffer`]);
   }
 
-  dget(key: string | Buffer, ...options: Word[]) {
-    return this.callOnKey('dget', key, options) as Promise<[string, string[]]>;
+  override pipeline(commands?: unknown): ChainableCommander {
+    return filled(super.pipeline(), commands);
   }
 
-  dset(key: string | Buffer, value: Word, ...options: Word[]) {
-    return this.callOnKey('dset', key, [value, ...options]) as Promise<string>;
-  }
-
-  ddel(key: string | Buffer, ...options: Word[]) {
-    return this.callOnKey('ddel', key, options) as Promise<string>;
-  }
-
-  async update(key: string | Buffer, merge: (siblings: string[]) => Merged | Promise<Merged>, ...options: Word[]) {
-    const [context, siblings] = await this.dget(key);
-    const value = await merge(siblings);
-    if (value === null) await this.ddel(key, 'CONTEXT', context);
-    else if (typeof value === 'string' || typeof value === 'number' || Buffer.isBuffer(value))
-      await this.dset(key, value, 'CONTEXT', context, ...options);
-    else throw new TypeError('merge must return a string, a number, a Buffer, or null to delete the key');
-    return value;
-  }
-
-  /** ioredis adds `keyPrefix` only to the keys of commands that it knows. */
-  private callOnKey(name: string, key: string | Buffer, args: Word[]): Promise<unknown> {
-    const { keyPrefix } = this.options;
-    const prefixed = keyPrefix ? Buffer.concat([Buffer.from(keyPrefix), Buffer.from(key)]) : key;
-    return this.face.call(name, [prefixed, ...args]);
+  override multi(...args: unknown[]): ChainableCommander | Promise<unknown> {
+    const [commands, ...rest] = Array.isArray(args[0]) ? args : [undefined, ...args];
+    const made = super.multi(...(commands === undefined ? rest : [[], ...rest]));
+    return made instanceof Promise ? made : quieten(filled(made, commands), ['exec']);
   }
 }
 
-quieten(GrammeRedis.prototype, ['exec']);
+/** Gives a pipeline the methods for Dynamo's commands, and then the commands that were passed as a list. */
+function filled(pipeline: ChainableCommander, commands: unknown): ChainableCommander {
+  const methods = Object.assign(pipeline, COMMANDS) as unknown as Record<string, (...args: unknown[]) => unknown>;
+  if (Array.isArray(commands))
+    for (const command of commands) Reflect.apply(methods[command[0]], pipeline, command.slice(1));
+  return pipeline;
+}
+
+quieten(Object.assign(GrammeRedis.prototype, COMMANDS, UPDATES), ['exec']);
 /** Only a client with automatic pipelines pays for a second promise on each command. */
 const AUTO_PIPELINED = withQuietCommands(GrammeRedis.prototype);

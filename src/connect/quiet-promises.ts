@@ -1,20 +1,26 @@
 /**
  * Keeps a command that the program has not awaited from ending the process when a lost connection fails it.
  *
- * `rejectQuietly` covers the promise of a command. For a transaction and in an automatic pipeline, ioredis gives the
+ * `GrammeRedis.sendCommand` covers the promise of a command. For a transaction and in an automatic pipeline, ioredis gives the
  * program another promise, which this file covers. All other errors stay unhandled rejections, as with plain ioredis.
  */
 import { Redis } from 'ioredis';
-import { ABORTED, IN_DOUBT } from './errors.ts';
+import { isOfFailure, withCode } from './errors.ts';
 
 type Method = (this: unknown, ...args: unknown[]) => unknown;
 
-function quiet(method: Method): Method {
+/** Gives their `code` to the errors within the reply of a transaction, which fail no command of ioredis. */
+function withCodes(results: unknown): unknown {
+  if (Array.isArray(results)) for (const result of results) if (result?.[0] instanceof Error) withCode(result[0]);
+  return results;
+}
+
+function quiet(method: Method, onResult?: (result: unknown) => unknown): Method {
   return function (...args) {
     const result = method.apply(this, args);
     if (!(result instanceof Promise) || typeof args.at(-1) === 'function') return result;
-    const promise: Promise<unknown> = result.catch((error) => {
-      if (error?.code === IN_DOUBT || error?.code === ABORTED) promise.catch(() => {});
+    const promise: Promise<unknown> = result.then(onResult, (error) => {
+      if (isOfFailure(error?.code)) promise.catch(() => {});
       throw error;
     });
     return promise;
@@ -24,7 +30,9 @@ function quiet(method: Method): Method {
 /** Gives `target` a quiet version of each of these methods, which it may have inherited. */
 export function quieten<T extends object>(target: T, names: readonly string[]): T {
   const methods = target as Record<string, Method>;
-  for (const name of names) if (typeof methods[name] === 'function') methods[name] = quiet(methods[name]);
+  for (const name of names)
+    if (typeof methods[name] === 'function')
+      methods[name] = quiet(methods[name], name === 'exec' ? withCodes : undefined);
   return target;
 }
 

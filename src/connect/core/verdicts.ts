@@ -1,11 +1,41 @@
 /**
- * Decides from the probes' findings which hosts are good to use, and what a connection to a host should do. These
+ * Decides from the probes' findings which hosts are good to use, and what a link to a host should do. These
  * functions only read.
  *
  * Silence alone does not tell a frozen node from a busy one, but its peers know. A *witness* is another node that has
  * just answered and reaches a majority of its cluster. A node without a majority may itself be the one that is cut off.
  */
-import type { Host, Report } from './host.ts';
+
+/** A node's view of itself and of its cluster, as `DYNAMO PROBE` gives it. All names of nodes are ids. */
+export interface Report {
+  readonly id: string;
+  /** True if the node serves and accepts writes. */
+  readonly isFit: boolean;
+  readonly hasMajority: boolean;
+  /** The node that clients should use, or ''. */
+  readonly preferred: string;
+  readonly stopping: readonly string[];
+  /** The members that the node can't reach, even through another node. */
+  readonly lost: readonly string[];
+  /** The members that are alive, but whose main thread is occupied. */
+  readonly busy: readonly string[];
+  /** True if the node says goodbye to clients that ask for it, and waits longer for them at a stop. */
+  readonly saysGoodbye: boolean;
+}
+
+/** What the probes have found out about a host. */
+export interface Known {
+  /** The id of the node that has last answered at this address, or '' if none has told it. */
+  readonly id: string;
+  /** The last report on the present probe. Null if there is none, or if the server gives none. */
+  readonly report: Report | null;
+  /** True if the last request on the present probe has shown a server that runs commands. */
+  readonly isServing: boolean;
+  /** For how long the host has owed an answer, in ms. Time in which this process did not run is left out. */
+  readonly silentMs: number;
+  /** For how long the host has reported that it is not fit, in ms. */
+  readonly unfitMs: number;
+}
 
 /** A host is *silent* when it has owed an answer for this many ms. */
 export const SILENT_MS = 400;
@@ -13,16 +43,14 @@ export const SILENT_MS = 400;
 const UNFIT_MS = 2000;
 
 /**
- * - `well`: the connection may stay.
- * - `stopping`: the node has announced its stop, and will close the connection.
+ * - `well`: the link may stay.
+ * - `stopping`: the node has announced its stop, and will close the link.
  * - `unwell`: the node answers, but is cut off from its cluster or can't write.
  * - `gone`: no reply is to be expected.
  */
 export type Verdict = 'well' | 'stopping' | 'unwell' | 'gone';
 
-export type Known = Pick<Host, 'id' | 'report' | 'isServing' | 'silentMs' | 'unfitMs'>;
-
-const answers = (host: Known) => host.isServing && host.silentMs < SILENT_MS;
+export const answers = (host: Known) => host.isServing && host.silentMs < SILENT_MS;
 
 /** Returns the reports of all nodes that answer and reach a majority, one for each node. */
 function witnesses(hosts: readonly Known[]): Report[] {
@@ -38,9 +66,13 @@ function isCutOff(hosts: readonly Known[], host: Known): boolean {
   return host.report?.hasMajority === false && isListed(hosts, host, 'lost');
 }
 
-/** Returns true if new connections may go to the host. */
+export function isStopping(hosts: readonly Known[], host: Known): boolean {
+  return host.report === null ? isListed(hosts, host, 'stopping') : host.report.stopping.includes(host.id);
+}
+
+/** Returns true if new links may go to the host. */
 export function isGood(hosts: readonly Known[], host: Known): boolean {
-  return answers(host) && host.report?.isFit !== false && !isCutOff(hosts, host);
+  return answers(host) && host.report?.isFit !== false && !isCutOff(hosts, host) && !isStopping(hosts, host);
 }
 
 /** Returns the good host that most witnesses name as the preferred node, or undefined. */
@@ -59,8 +91,7 @@ export function preferredId(hosts: readonly Known[]): string {
 export function verdictOn(hosts: readonly Known[], host: Known, silenceTimeout: number): Verdict {
   const limitMs = isListed(hosts, host, 'lost') ? SILENT_MS : Math.max(SILENT_MS, silenceTimeout);
   if (host.silentMs >= limitMs && !isListed(hosts, host, 'busy')) return 'gone';
-  if (host.report === null) return isListed(hosts, host, 'stopping') ? 'stopping' : 'well';
-  if (host.report.stopping.includes(host.id)) return 'stopping';
+  if (isStopping(hosts, host)) return 'stopping';
   const isUnwell = isCutOff(hosts, host) || host.unfitMs >= UNFIT_MS;
   return isUnwell && hosts.some((other) => isGood(hosts, other)) ? 'unwell' : 'well';
 }

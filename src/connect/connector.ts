@@ -1,0 +1,141 @@
+/**
+ * The connector that ioredis gets through its option `Connector`, and the front of the client's circuits. It tells the
+ * program of each move by the events of ioredis, although `status` stays `ready`.
+ */
+import type { Redis, RedisOptions } from 'ioredis';
+import { CircuitStream } from './circuit-stream.ts';
+import type { Party } from './core/choice.ts';
+import { Circuit } from './core/circuit.ts';
+import { type Front, loginOf } from './core/front.ts';
+import type { Address } from './core/ports.ts';
+import type { Upstream } from './core/upstream.ts';
+import { codeOf, doubtsError } from './errors.ts';
+import { isCertificateError, NodePorts } from './node-ports.ts';
+import { upstreamFor } from './upstreams.ts';
+
+/** A server that runs a script is silent for 5 s by default, and replies `BUSY` from then on. */
+const SILENCE_TIMEOUT_MS = 6000;
+
+export type Options = RedisOptions & { silenceTimeout?: number };
+type Report = (event: string, error: Error) => void;
+
+/** The connector of each client, by its options, which are all that ioredis gives to a connector. */
+export const connectors = new WeakMap<Options, CircuitConnector>();
+
+export class CircuitConnector {
+  /** It is set when the client has been constructed, and before it connects. */
+  client!: Redis;
+  readonly addresses: readonly Address[];
+  readonly readOnlyScripts = new Set<string>();
+  /** The error for the commands that ioredis is about to give up, in place of its own. */
+  cause: Error | null = null;
+  /** The last circuit with state of the program, if it has closed and no other has taken that state over. */
+  previous: Circuit | null = null;
+  private stream: CircuitStream | null = null;
+  private upstream: Upstream | null = null;
+  private report: Report = () => {};
+  private readonly options: Options;
+  private readonly party: Party;
+
+  constructor(options: Options, addresses: readonly Address[], party: Party) {
+    this.options = options;
+    this.addresses = addresses;
+    this.party = party;
+    connectors.set(options, this);
+  }
+
+  check(): boolean {
+    return true;
+  }
+
+  async connect(report: Report): Promise<CircuitStream> {
+    const { options, readOnlyScripts } = this;
+    const { family, connectTimeout, keepAlive } = options;
+    const dial = { tls: options.tls ? { ...options.tls } : undefined, family, connectTimeout, keepAlive };
+    const ports = new NodePorts(dial);
+    // A circuit that has seen only a handshake has nothing to pass on.
+    if (this.stream?.circuit.hasBeenOpen) this.previous ??= this.stream.circuit;
+    this.report = report;
+    this.upstream = upstreamFor(this.addresses, dial, loginOf(options.username, options.password));
+    const circuit = new Circuit(
+      this.upstream,
+      this.party,
+      ports,
+      this.frontOf(() => stream),
+      {
+        patienceMs: 0,
+        silenceMs: options.silenceTimeout ?? SILENCE_TIMEOUT_MS,
+        resends: options.autoResendUnfulfilledCommands !== false,
+        afterGap: options.autoResubscribe === false ? 'forget' : 'resubscribe',
+        maxRequestBytes: Number.POSITIVE_INFINITY,
+        maxPendingBytes: Number.POSITIVE_INFINITY,
+        readOnlyScripts,
+      },
+    );
+    const stream: CircuitStream = new CircuitStream(circuit, ports, () => this.takeOver(circuit));
+    this.stream = stream;
+    return stream;
+  }
+
+  /** After an outage of all nodes, ioredis makes its own handshake. The first command behind it meets the lost state. */
+  private takeOver(circuit: Circuit): void {
+    if (this.previous === null || this.client.status !== 'ready') return;
+    circuit.adopt(this.previous);
+    this.previous = null;
+  }
+
+  private frontOf(streamOf: () => CircuitStream): Front {
+    const { options } = this;
+    const tell = (event: string, ...args: unknown[]) => {
+      const isUp = this.client.status === 'ready' || String(this.client.status) === 'monitoring';
+      if (isUp && !streamOf().isEnded && !streamOf().circuit.isClosed) this.client.emit(event, ...args);
+    };
+    return {
+      login: () => loginOf(options.username, options.password),
+      onReplies: (bytes) => void streamOf().emit('data', bytes),
+      onClose: (error) => {
+        if (isCertificateError(error)) this.failWaiting(streamOf(), error!);
+        streamOf().onCircuitClose(error);
+      },
+      onLink: (address) => {
+        const stream = streamOf();
+        Object.assign(options, address);
+        if (!stream.connecting) for (const event of ['connect', 'ready']) tell(event);
+        else {
+          stream.connecting = false;
+          stream.emit(options.tls ? 'secureConnect' : 'connect');
+        }
+      },
+      onLoss: (doubts) => {
+        tell('close');
+        tell('reconnecting', 0);
+        tell('connecting');
+        if (doubts > 0 && !streamOf().isEnded) this.reportError(doubtsError(doubts));
+      },
+      onInvalidate: () => void this.client.emit('invalidate', null),
+      onWarning: (error) => this.reportError(Object.assign(error, { code: codeOf(error) })),
+    };
+  }
+
+  reportError(error: Error): void {
+    this.report('error', error);
+  }
+
+  /** Lets ioredis give its waiting commands up at this close, with the cause in place of a late and general error. */
+  private failWaiting(stream: CircuitStream, cause: Error): void {
+    const { maxRetriesPerRequest } = this.options;
+    this.options.maxRetriesPerRequest = 0;
+    this.cause = cause;
+    stream.once('close', () => {
+      this.options.maxRetriesPerRequest = maxRetriesPerRequest;
+      this.cause = null;
+    });
+  }
+
+  disconnect(): void {
+    const { stream } = this;
+    if (stream === null || stream.destroyed || stream.isEnded) return;
+    const timer = setTimeout(() => stream.destroy(), this.options.disconnectTimeout);
+    stream.once('close', () => clearTimeout(timer)).end();
+  }
+}

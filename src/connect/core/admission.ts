@@ -1,0 +1,77 @@
+/**
+ * Guards against programs that have not logged in. A node sees only the proxy, so its own guards do not apply.
+ *
+ * - A program may make its circuit hold only `MAX_STRANGER_BYTES` until a node has let it run a command.
+ * - A program on another machine must log in first, as the protected mode of a node would demand.
+ */
+import { errorReply } from './answers.ts';
+import type { CircuitOptions, Login } from './front.ts';
+import type { Step } from './link.ts';
+import { Request } from './request.ts';
+import { isRefusal, step } from './restore.ts';
+import { decode, ERROR } from './values.ts';
+
+export const MAX_STRANGER_BYTES = 64 * 1024;
+
+const NO_LOGIN = errorReply('NOAUTH Authentication required.');
+const DENIED = errorReply(
+  'DENIED The proxy serves a client on another machine only after a login, and the default user of the nodes has no password',
+);
+
+const isLogin = (request: Request) =>
+  request.name === 'auth' || (request.name === 'hello' && request.words.slice(2).some((word) => /^auth$/i.test(word)));
+
+export class Admission {
+  /** True once the program is known to have the right to run commands. */
+  isAdmitted: boolean;
+  /** True if the last command of the program was refused for want of a login. */
+  isRefused = false;
+  /** True if the node runs commands without a login, so that any password of the default user would do. */
+  private isNodeOpen = false;
+  /** The last `RESET` that has left, until it has its reply. */
+  private reset: Request | null = null;
+  private readonly guard: CircuitOptions['guard'];
+
+  constructor(guard: CircuitOptions['guard']) {
+    this.guard = guard;
+    this.isAdmitted = guard === undefined;
+  }
+
+  /** Returns the hidden commands that a new link needs before any login. */
+  steps(): Step[] {
+    const note: Step['accepts'] = (reply) => {
+      this.isNodeOpen = !isRefusal(reply, 'NOAUTH');
+      return true;
+    };
+    return this.guard === 'remote' && !this.isAdmitted ? [step(['PING'], note)] : [];
+  }
+
+  /** Returns the answer to a request that must not reach a node, or null. */
+  refusalOf(request: Request): Buffer | null {
+    if (this.isAdmitted || this.guard !== 'remote' || isLogin(request)) return null;
+    return this.isNodeOpen ? DENIED : NO_LOGIN;
+  }
+
+  /** Returns a hidden request whose reply shows whether the program may run commands. */
+  question(): Request {
+    return Request.hidden('ping', 'read', ['PING']);
+  }
+
+  /** Notes that a `RESET` leaves, which ends the login. */
+  onReset(request: Request): void {
+    if (this.guard === undefined) return;
+    this.isAdmitted = false;
+    this.reset = request;
+  }
+
+  /** @param login the circuit's login after this reply */
+  onReply(request: Request, buf: Buffer, start: number, login: Login | null): void {
+    const error = buf[start] === ERROR ? decode(buf, start) : null;
+    const isDefault = login?.length === 1 || login?.[0] === 'default';
+    // The replies before that of `RESET` still belong to the old login.
+    if (this.reset !== null) this.reset = request === this.reset ? null : this.reset;
+    else if (this.guard === 'remote') this.isAdmitted = login !== null && !(isDefault && this.isNodeOpen);
+    else this.isAdmitted ||= !request.isLocal && (error === null || isRefusal(error, 'NOPERM'));
+    this.isRefused = !this.isAdmitted && (isRefusal(error, 'NOAUTH') || isRefusal(error, 'DENIED'));
+  }
+}

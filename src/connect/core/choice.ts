@@ -1,0 +1,112 @@
+/**
+ * Chooses the node for each link of a circuit, and decides when to give up.
+ *
+ * Circuits come in *parties* that use one node: a client of `connect` with its duplicates, or all clients of a proxy.
+ */
+import type { Host } from './host.ts';
+import type { Ports } from './ports.ts';
+import { answers, isStopping, SILENT_MS } from './verdicts.ts';
+import type { Findings, Watch } from './watch.ts';
+
+/** A choice waits this many ms for the probes of slower hosts, in order to find the preferred node. */
+const SURVEY_MS = 250;
+/** Without any answer it waits this many ms, and then tries the hosts in turn. */
+const BLIND_MS = 2000;
+/** A host that has failed a new link is the last choice for this many ms, although its probe may still work. */
+const SHUN_MS = 10_000;
+
+export class Party {
+  /** The party's node, or null before its first link. */
+  host: Host | null = null;
+  /** True if all circuits follow the party's node. Otherwise those that are blocked or listening stay where they are. */
+  readonly movesTogether: boolean;
+  /** Until when each host is shunned. */
+  readonly shunned = new Map<Host, number>();
+
+  constructor(movesTogether: boolean) {
+    this.movesTogether = movesTogether;
+  }
+}
+
+export class Choice {
+  /** The number of links that have failed since the last one that worked. */
+  private attempts = 0;
+  private downSince: number;
+  private readonly shunned: Map<Host, number>;
+  private readonly watch: Watch;
+  private readonly party: Party;
+  private readonly ports: Ports;
+
+  constructor(watch: Watch, party: Party, ports: Ports) {
+    this.watch = watch;
+    this.party = party;
+    this.ports = ports;
+    this.downSince = ports.now();
+    // One client that a node refuses must not move all the others.
+    this.shunned = party.movesTogether ? new Map() : party.shunned;
+  }
+
+  /**
+   * Returns the host for a new link, or null while the probes have not found enough.
+   * @param wished a host that this circuit needs for a reason of its own
+   */
+  choose(wished: Host | undefined): Host | null {
+    const { watch, party } = this;
+    if (watch.hosts.length === 1) return watch.hosts[0];
+    const { preferred, good } = watch.findings;
+    const known = [wished, preferred, party.host].find((host) => host && good.includes(host) && !this.isShunned(host));
+    const host = known ?? this.survey(good);
+    if (host === null || (host.isInQuestion && host.silentMs < SILENT_MS)) return null;
+    const isPartyHost = party.movesTogether && party.host !== null && good.includes(party.host);
+    if (!isPartyHost || host === preferred) party.host = host;
+    return host;
+  }
+
+  private survey(good: readonly Host[]): Host | null {
+    const { watch, ports } = this;
+    const { hosts } = watch;
+    watch.alarm();
+    const answering = hosts.filter((host) => answers(host) && !isStopping(hosts, host));
+    const waitMs = answering.length > 0 ? SURVEY_MS : BLIND_MS;
+    const isAwaited = (host: Host) => host.isPending && (answering.length === 0 || host.silentMs < SILENT_MS);
+    if (hosts.some(isAwaited) && ports.now() - watch.alarmedAt < waitMs) return null;
+    const welcome = good.filter((host) => !this.isShunned(host));
+    if (welcome.length > 0) return welcome[Math.floor(ports.random() * welcome.length)];
+    const rest = good.length > 0 ? good : answering.length > 0 ? answering : hosts;
+    return rest[this.attempts % rest.length];
+  }
+
+  /** Returns the host at which the circuit belongs if it is free to move, or undefined for any. */
+  homeOf({ preferred, good }: Findings): Host | undefined {
+    const { host, movesTogether } = this.party;
+    const home = preferred ?? (movesTogether && host !== null && good.includes(host) ? host : undefined);
+    return home === undefined || this.isShunned(home) ? undefined : home;
+  }
+
+  private isShunned(host: Host): boolean {
+    return this.ports.now() < (this.shunned.get(host) ?? Number.NEGATIVE_INFINITY);
+  }
+
+  /** Notes the end of a link that has worked. */
+  startOver(): void {
+    this.attempts = 0;
+    this.downSince = this.ports.now();
+  }
+
+  noteFailure(host: Host): void {
+    this.attempts++;
+    this.shunned.set(host, this.ports.now() + SHUN_MS);
+  }
+
+  /** True if a further attempt has no better chance than those that have failed. */
+  get hasTriedAll(): boolean {
+    const { hosts } = this.watch;
+    const hasHope = hosts.some((host) => answers(host) || host.isPending);
+    return this.attempts >= hosts.length || (this.attempts > 0 && !hasHope);
+  }
+
+  /** For how many ms the circuit has had no link that works. */
+  get downMs(): number {
+    return this.ports.now() - this.downSince;
+  }
+}

@@ -1,0 +1,169 @@
+/** What the watch knows of one of its hosts, and the life of that host's probes. */
+import type { Login } from './front.ts';
+import type { Address, Ports } from './ports.ts';
+import { Probe, type ProbeListener } from './probe.ts';
+import type { Known, Report } from './verdicts.ts';
+
+/** A probe that has owed its answer for this many ms is replaced, since the host may have started anew. */
+const DEAD_PROBE_MS = 3000;
+/** A replaced probe gets this many ms for its answer after a new probe has had one. */
+const LAST_CHANCE_MS = 1000;
+
+/** What a host needs of the watch. */
+export interface HostListener {
+  readonly login: Login | null;
+  onLoginRefused(): void;
+  /** Called after each answer, and when a probe fails. */
+  review(): void;
+}
+
+/** A probe that was replaced because it owes an answer. It stays open, to show whether the old sockets still work. */
+interface Overdue {
+  readonly probe: Probe;
+  readonly reads: number;
+  readonly since: number;
+  patienceMs: number;
+}
+
+export class Host implements Known, ProbeListener {
+  readonly address: Address;
+  id = '';
+  report: Report | null = null;
+  isServing = false;
+  silentMs = 0;
+  unfitMs = 0;
+  /** The number of links to this host. */
+  links = 0;
+  /** True if one of those links has received anything since the last tick. */
+  hasHeard = false;
+  /** True until the present probe has had its first outcome. */
+  isPending = false;
+  /** True from the unexplained end of a link until the probe's next outcome. The host may have died. */
+  isInQuestion = false;
+  /** When a probe of this host has last ended in a failure. */
+  failedAt = Number.NEGATIVE_INFINITY;
+  /**
+   * A link to this host is dead if it has received nothing since this time. An old probe has then stayed silent while a
+   * new one had answers, as happens when a NAT or a firewall has lost its table.
+   */
+  socketsLostAt = Number.NEGATIVE_INFINITY;
+  private probe: Probe | null = null;
+  /** For how long the present probe has owed its answer, in ms. */
+  private owedMs = 0;
+  private overdue: Overdue | null = null;
+  private readonly ports: Ports;
+  private readonly watch: HostListener;
+
+  constructor(address: Address, ports: Ports, watch: HostListener) {
+    this.address = address;
+    this.ports = ports;
+    this.watch = watch;
+  }
+
+  get isProbed(): boolean {
+    return this.probe !== null;
+  }
+
+  /** False if the server is known to lack the goodbye, as Redis and 0.9.0 do. */
+  get maySayGoodbye(): boolean {
+    return this.report?.saysGoodbye ?? this.probe?.refusal !== 'command';
+  }
+
+  /** True if the probe may only ask whether the server answers, because its login lacks the right to ask for more. */
+  get lacksRights(): boolean {
+    return this.probe?.refusal === 'rights';
+  }
+
+  get login(): Login | null {
+    return this.watch.login;
+  }
+
+  onLoginRefused(): void {
+    this.watch.onLoginRefused();
+  }
+
+  startProbe(): void {
+    this.probe = new Probe(this.ports, this.address, this);
+    this.isPending = true;
+    this.owedMs = 0;
+  }
+
+  /** Stops watching the host. */
+  stopProbe(): void {
+    this.endOverdue();
+    this.endProbe();
+    this.silentMs = 0;
+  }
+
+  /** Asks at once whether the host is still there. */
+  question(): void {
+    if (this.probe === null) return;
+    this.isInQuestion = true;
+    if (!this.probe.isAsking) this.probe.ask();
+  }
+
+  onAnswer(probe: Probe, report: Report | null, isServing: boolean): void {
+    if (probe !== this.probe) return;
+    this.report = report;
+    this.id = report?.id ?? this.id;
+    this.isServing = isServing;
+    this.isPending = this.isInQuestion = false;
+    this.silentMs = this.owedMs = 0;
+    if (report?.isFit !== false) this.unfitMs = 0;
+    this.watch.review();
+  }
+
+  onProbeClose(probe: Probe): void {
+    if (probe !== this.probe) return;
+    // A host that refuses new connections, as with `maxclients`, may still serve its old ones.
+    if (probe.reads > 0) this.silentMs = 0;
+    this.failedAt = this.ports.now();
+    this.endProbe();
+    this.watch.review();
+  }
+
+  /** Counts the time that has passed, and sends the next request if the last one has its answer. */
+  tick(elapsedMs: number): void {
+    const { probe } = this;
+    if (this.overdue !== null) this.judgeOverdue(this.overdue, elapsedMs);
+    if (this.report?.isFit === false) this.unfitMs += elapsedMs;
+    if (probe?.isAsking === false) probe.ask();
+    else {
+      this.silentMs += elapsedMs;
+      this.owedMs += elapsedMs;
+    }
+    if (this.hasHeard) this.silentMs = 0;
+    this.hasHeard = false;
+    if (probe !== null && this.owedMs >= DEAD_PROBE_MS) this.replace(probe);
+  }
+
+  private replace(probe: Probe): void {
+    this.failedAt = this.ports.now();
+    if (!this.isPending && this.overdue === null) {
+      this.overdue = { probe, reads: probe.reads, since: this.failedAt, patienceMs: LAST_CHANCE_MS };
+      this.probe = null;
+    }
+    this.endProbe();
+  }
+
+  private judgeOverdue(overdue: Overdue, elapsedMs: number): void {
+    if (this.isServing && this.probe?.isAsking === false) overdue.patienceMs -= elapsedMs;
+    if (overdue.probe.reads > overdue.reads) this.endOverdue();
+    else if (overdue.patienceMs <= 0) {
+      this.socketsLostAt = overdue.since;
+      this.endOverdue();
+    }
+  }
+
+  private endOverdue(): void {
+    this.overdue?.probe.close();
+    this.overdue = null;
+  }
+
+  private endProbe(): void {
+    this.probe?.close();
+    this.probe = this.report = null;
+    this.isServing = this.isPending = this.isInQuestion = false;
+    this.unfitMs = 0;
+  }
+}

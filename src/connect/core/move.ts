@@ -1,0 +1,95 @@
+/**
+ * A planned move, which follows a node's stop, a cut or a new lead. The program first finishes what needs the present
+ * link, such as a `WATCH` and its `EXEC`. Then new requests wait, and the link ends when it has all its replies. So no
+ * request is in doubt.
+ */
+import type { Host } from './host.ts';
+import type { Link } from './link.ts';
+import type { Timer } from './ports.ts';
+import type { CircuitState } from './state.ts';
+import type { Findings } from './watch.ts';
+
+/** The program has this many ms to finish, and more at a stopping node that waits for its clients. */
+const FINISH_MS = 500;
+const LONG_FINISH_MS = 4000;
+/** A node that is unwell gets this many ms for its replies. */
+const UNWELL_MS = 1500;
+
+export type PlannedReason = 'stopping' | 'unwell' | 'better';
+
+/**
+ * Returns the reason for which an open link should be left, or null.
+ * @param home the host at which the circuit belongs if it is free to move
+ * @param movesTogether true if it follows that host even while it is blocked, subscribed or tracking
+ */
+export function reasonToMove(
+  { settings, tracking, options }: CircuitState,
+  link: Link,
+  findings: Findings,
+  home: Host | undefined,
+  movesTogether: boolean,
+): PlannedReason | null {
+  const { host, blocker } = link;
+  const verdict = findings.verdictOn(host, options.silenceMs);
+  if (verdict === 'unwell' || (verdict === 'stopping' && findings.good.length > 0)) return verdict;
+  if (host.silentMs > 0) return null;
+  const { receiverHost } = tracking;
+  if (receiverHost !== undefined)
+    return receiverHost !== host && findings.good.includes(receiverHost) ? 'better' : null;
+  const wouldLose = link.watch === 'active' || settings.isMonitor || (blocker !== null && settings.subscribed > 0);
+  const isPinned = blocker !== null || settings.subscribed > 0 || tracking.isOn;
+  if (wouldLose || (isPinned && !movesTogether) || home === undefined || home === host) return null;
+  // Two hosts may lead to one node.
+  return home.id === '' || home.id !== host.id ? 'better' : null;
+}
+
+export class Move {
+  readonly reason: PlannedReason;
+  private readonly finishBy: number;
+  private readonly leaveBy: number;
+  private readonly timers: Timer[];
+  private readonly state: CircuitState;
+  private readonly link: Link;
+
+  /** @param onTime called when one of the move's timeouts has passed */
+  constructor(reason: PlannedReason, state: CircuitState, link: Link, onTime: () => void) {
+    const { ports } = state;
+    const finishMs = reason === 'stopping' && link.host.report?.saysGoodbye ? LONG_FINISH_MS : FINISH_MS;
+    this.reason = reason;
+    this.state = state;
+    this.link = link;
+    this.finishBy = ports.now() + finishMs;
+    this.leaveBy = reason === 'unwell' ? ports.now() + UNWELL_MS : Number.POSITIVE_INFINITY;
+    // A timer may fire a little before its time.
+    this.timers = [finishMs, UNWELL_MS].map((ms) => ports.after(ms + 2, onTime));
+  }
+
+  cancel(): void {
+    for (const timer of this.timers) timer.cancel();
+  }
+
+  /** True if the next request waits for the next link. */
+  get holdsRequests(): boolean {
+    const { link } = this;
+    const { queue, settings, confirmations, ports } = this.state;
+    const isPinned = link.watch === 'active' || settings.transaction?.queued === null;
+    if (!isPinned && !link.isCaching && !confirmations.expectsWait) return true;
+    if (ports.now() < this.finishBy || (isPinned && this.reason === 'better')) return false;
+    // The end of what the program has begun still passes, if it is there.
+    const { next } = queue;
+    return next === undefined || (next.transaction === null && next.kind !== 'wait');
+  }
+
+  /**
+   * Says what to do with the link now. To *hang up* is to close this side and read on. The node then ends a blocked
+   * command without losing an item, which only the node can do.
+   */
+  get step(): 'wait' | 'hang up' | 'leave' {
+    const { link, reason, state } = this;
+    if (link.phase !== 'open') return 'wait';
+    if (state.ports.now() >= this.leaveBy) return 'hang up';
+    // A stopping node closes the link of a blocked command by itself.
+    if (link.blocker !== null) return reason === 'stopping' || link.watch === 'active' ? 'wait' : 'hang up';
+    return state.queue.sentCount === 0 && this.holdsRequests ? 'leave' : 'wait';
+  }
+}

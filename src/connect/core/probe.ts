@@ -1,0 +1,113 @@
+/**
+ * A *probe* is a socket of its own that asks a node `DYNAMO PROBE` again and again. The programs' links therefore need no
+ * timeouts, and may block for any time.
+ *
+ * A server that refuses that command, such as a plain Redis, gets `PING`. The probe then shows only whether it answers.
+ */
+import { Framer, INCOMPLETE, INVALID, Parts } from './framer.ts';
+import type { Login } from './front.ts';
+import type { Address, Ports, Socket } from './ports.ts';
+import { decode, encode, fieldOf, NodeError, type Value, type Words } from './values.ts';
+import type { Report } from './verdicts.ts';
+
+const PROBE_NAME = 'gramme-probe';
+const [ASK, PING] = [encode(['DYNAMO', 'PROBE']), encode(['PING'])];
+/** A longer reply, in bytes, does not come from a node. */
+const MAX_REPLY_BYTES = 1024 * 1024;
+const LACKS_RIGHTS = /^(NOPERM|NOAUTH)/;
+const LACKS_COMMAND = /^ERR unknown/i;
+
+export interface ProbeListener {
+  readonly login: Login | null;
+  /** Called if the login was missing or wrong, or may not run `DYNAMO PROBE`. */
+  onLoginRefused(): void;
+  /** @param isServing false if the server has replied with an error such as `LOADING` */
+  onAnswer(probe: Probe, report: Report | null, isServing: boolean): void;
+  onProbeClose(probe: Probe): void;
+}
+
+function reportOf(reply: Value): Report | null {
+  const [id, preferred] = [fieldOf(reply, 'id'), fieldOf(reply, 'preferred')];
+  if (typeof id !== 'string') return null;
+  const list = (name: string) => [fieldOf(reply, name) ?? []].flat().map(String);
+  return {
+    id,
+    isFit: fieldOf(reply, 'fit') === 1,
+    hasMajority: fieldOf(reply, 'majority') === 1,
+    preferred: typeof preferred === 'string' ? preferred : '',
+    stopping: list('stopping'),
+    lost: list('lost'),
+    busy: list('busy'),
+    saysGoodbye: list('capa').includes('goodbye'),
+  };
+}
+
+export class Probe {
+  /** True until the socket has opened, and whenever a request has no reply. */
+  isAsking = true;
+  /** The number of chunks that have arrived. */
+  reads = 0;
+  /** Why the probe sends only `PING`, or null. */
+  refusal: 'rights' | 'command' | null = null;
+  /** The login that the socket has been given, or undefined before its first request. */
+  private login: Login | null | undefined;
+  /** The number of coming replies that belong to the login and the name. */
+  private skipped = 0;
+  private isClosed = false;
+  private readonly framer = new Framer('replies');
+  private readonly parts = new Parts();
+  private readonly socket: Socket;
+  private readonly listener: ProbeListener;
+
+  constructor(ports: Ports, address: Address, listener: ProbeListener) {
+    this.listener = listener;
+    const handler = {
+      onOpen: () => this.ask(),
+      onData: (chunk: Buffer) => this.onData(chunk),
+      onClose: () => {
+        if (!this.isClosed) listener.onProbeClose(this);
+      },
+    };
+    this.socket = ports.dial(address, handler, 'probe');
+  }
+
+  ask(): void {
+    const { login } = this.listener;
+    const greeting: Words[] = [];
+    if (login !== this.login) {
+      if (login !== null) greeting.push(['AUTH', ...login]);
+      greeting.push(['CLIENT', 'SETNAME', PROBE_NAME]);
+      this.login = login;
+      this.refusal = null;
+    }
+    this.skipped = greeting.length;
+    this.isAsking = true;
+    this.socket.write([...greeting.map(encode), this.refusal === null ? ASK : PING]);
+  }
+
+  close(): void {
+    this.isClosed = true;
+    this.socket.destroy();
+  }
+
+  private onData(chunk: Buffer): void {
+    this.reads++;
+    for (let at = 0, end = 0; at < chunk.length && !this.isClosed; at = end) {
+      end = this.framer.scan(chunk, at);
+      if (end === INCOMPLETE) this.parts.add(chunk.subarray(at));
+      if (end === INVALID || this.parts.bytes > MAX_REPLY_BYTES) this.socket.destroy();
+      if (end < 0) return;
+      const reply = this.parts.join(chunk.subarray(at, end));
+      if (this.skipped-- <= 0 && this.isAsking) this.onReply(decode(reply));
+    }
+  }
+
+  private onReply(reply: Value): void {
+    const error = reply instanceof NodeError ? reply.message : '';
+    const refusal = LACKS_RIGHTS.test(error) ? 'rights' : LACKS_COMMAND.test(error) ? 'command' : null;
+    this.refusal ??= refusal;
+    if (this.refusal === 'rights') this.listener.onLoginRefused();
+    this.isAsking = false;
+    this.listener.onAnswer(this, reportOf(reply), refusal !== null || error === '');
+  }
+}

@@ -1,0 +1,45 @@
+/**
+ * The scripts that the programs have sent. Many clients load a script once for each connection, and then rely on its
+ * SHA1 for as long as that connection lasts. So a later link gets the script's text with its first use.
+ */
+import { createHash } from 'node:crypto';
+
+/** The most memory for scripts, in bytes. Beyond it the oldest are forgotten. */
+export const MAX_SCRIPT_BYTES = 8 * 1024 * 1024;
+const ENTRY_BYTES = 200;
+
+export class Scripts {
+  /** The SHA1 of each text. It is '' until a link has needed one, because most programs never move. */
+  private readonly shas = new Map<string, string>();
+  private readonly texts = new Map<string, string>();
+  private bytes = 0;
+
+  keep(text: string): void {
+    if (this.shas.has(text) || text.length > MAX_SCRIPT_BYTES / 2) return;
+    this.shas.set(text, '');
+    this.bytes += text.length + ENTRY_BYTES;
+    for (const [oldest, sha] of this.shas) {
+      if (this.bytes <= MAX_SCRIPT_BYTES) break;
+      this.bytes -= oldest.length + ENTRY_BYTES;
+      this.shas.delete(oldest);
+      this.texts.delete(sha);
+    }
+  }
+
+  textOf(sha: string): string | undefined {
+    if (this.texts.size < this.shas.size) for (const [text, known] of this.shas) if (known === '') this.hash(text);
+    return this.texts.get(sha.toLowerCase());
+  }
+
+  private hash(text: string): void {
+    const sha = createHash('sha1').update(text, 'latin1').digest('hex');
+    this.shas.set(text, sha);
+    this.texts.set(sha, text);
+  }
+
+  clear(): void {
+    this.shas.clear();
+    this.texts.clear();
+    this.bytes = 0;
+  }
+}

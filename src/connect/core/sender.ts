@@ -1,0 +1,123 @@
+/** Writes a circuit's requests to its link, and follows what they do to the state of that link. */
+import { EXEC_ABORT, LOST_WRITES, nullReply } from './answers.ts';
+import { timeoutAt } from './command-kinds.ts';
+import type { Link } from './link.ts';
+import type { Move } from './move.ts';
+import { Request, type Transaction } from './request.ts';
+import { GREETING, withScript } from './restore.ts';
+import type { CircuitState } from './state.ts';
+import { encode } from './values.ts';
+
+const DISCARD = encode(['DISCARD']);
+const BEFORE_GREETING = new Set(['auth', 'hello', 'reset', 'quit']);
+
+export class Sender {
+  private readonly state: CircuitState;
+
+  constructor(state: CircuitState) {
+    this.state = state;
+  }
+
+  /** Sends what may be sent now. Neighbours within one chunk leave as one piece. */
+  send(link: Link, move: Move | null): void {
+    const { queue } = this.state;
+    const pieces: Buffer[] = [];
+    let buf: Buffer | null = null;
+    let from = 0;
+    let to = 0;
+    while (queue.next !== undefined && this.maySend(link, queue.next, move)) {
+      if (link.greeting === 'due') this.greet(link, queue.next);
+      const request = queue.next;
+      const other = this.noteSent(link, request);
+      queue.markSent();
+      if (request.isLocal) continue;
+      if (other === null && request.buf === buf && request.start === to) {
+        to = request.end;
+        continue;
+      }
+      if (buf !== null) pieces.push(buf.subarray(from, to));
+      buf = other ?? request.buf;
+      from = other === null ? request.start : 0;
+      to = other === null ? request.end : other.length;
+    }
+    if (buf === null) return;
+    pieces.push(to - from === buf.length ? buf : buf.subarray(from, to));
+    link.socket.write(pieces);
+  }
+
+  private maySend(link: Link, request: Request, move: Move | null): boolean {
+    const { tracking, admission, queue } = this.state;
+    if (link.blocker !== null || move?.holdsRequests || (tracking.isDue && tracking.mayResume)) return false;
+    if (request.isLocal) return true;
+    if (!admission.isAdmitted) {
+      const refusal = admission.refusalOf(request);
+      // A login may be under way.
+      if (refusal !== null && queue.sentCount > 0) return false;
+      if (refusal !== null) request.answerLocally(refusal);
+    }
+    // If the node refused `MULTI`, the commands behind it would run at once, and only an `EXEC` shows them as in doubt.
+    const { placedIn } = request;
+    return placedIn?.phase !== 'unconfirmed' || request === placedIn.multi || placedIn.last?.kind === 'exec';
+  }
+
+  /** Asks the node for its goodbye before this request, unless the request may be the login or must follow another. */
+  private greet(link: Link, request: Request): void {
+    const isInTransaction = request.placedIn !== null && request !== request.placedIn.multi;
+    if (BEFORE_GREETING.has(request.name) || request.isLocal || isInTransaction || link.isCaching) return;
+    link.greeting = 'sent';
+    if (link.host.maySayGoodbye) this.state.queue.pushNext(Request.hidden('greeting', 'setting', GREETING));
+  }
+
+  /** Follows a request as it leaves, or as it is passed over. Returns the bytes to send in its place, or null. */
+  noteSent(link: Link, request: Request): Buffer | null {
+    const { confirmations, tracking, upstream, admission } = this.state;
+    const { kind, name, transaction } = request;
+    if (transaction !== null) return this.noteInTransaction(link, request, transaction);
+    link.isCaching = name === 'client|caching';
+    if (kind === 'watch') link.watch = request.isLocal || link.watch === 'lost' ? 'lost' : 'active';
+    else if (kind === 'unwatch' || name === 'reset') link.watch = 'none';
+    if (request.isLocal) return null;
+    if (kind === 'write') confirmations.noteWrite();
+    if (kind === 'read' || kind === 'write') return withScript(link, request, upstream.scripts);
+    if (kind === 'blocking') return this.noteBlocking(link, request);
+    if (kind === 'wait' && !confirmations.admitWait(request)) request.answerLocally(LOST_WRITES);
+    if (name === 'reset') {
+      link.greeting = 'due';
+      admission.onReset(request);
+    }
+    return name === 'client|tracking' ? tracking.translate(request.words) : null;
+  }
+
+  private noteInTransaction(link: Link, request: Request, transaction: Transaction): Buffer | null {
+    const { confirmations, settings, upstream } = this.state;
+    if (request !== transaction.last) return request.isLocal ? null : withScript(link, request, upstream.scripts);
+    const { watch } = link;
+    link.watch = 'none';
+    link.isCaching = false;
+    if (request.kind === 'discard' || request.isLocal) return null;
+    if (watch === 'lost' || transaction.isDirty) {
+      request.answer = transaction.isDirty ? EXEC_ABORT : nullReply(settings.protocol);
+      return DISCARD;
+    }
+    if (transaction.hasWrites) confirmations.noteWrite();
+    return null;
+  }
+
+  /** Returns the command with the time that it has left, if it has been sent before. */
+  private noteBlocking(link: Link, request: Request): Buffer | null {
+    const { confirmations, ports } = this.state;
+    const { name, sentAt } = request;
+    link.blocker = request;
+    if (name !== 'xread') confirmations.noteWrite();
+    if (sentAt < 0) {
+      request.sentAt = ports.now();
+      return null;
+    }
+    const { words } = request;
+    const at = timeoutAt(name, words);
+    const unitMs = name.startsWith('xread') ? 1 : 1000;
+    const ms = Number(words[at]) * unitMs;
+    if (!(ms > 0 && ms < Number.MAX_SAFE_INTEGER)) return null;
+    return encode(words.with(at, String(Math.max(1, Math.ceil(ms - (ports.now() - sentAt))) / unitMs)));
+  }
+}

@@ -1,0 +1,107 @@
+/**
+ * The state of a program's connection that a new link must be given. It changes only with a reply. So after a loss, this
+ * state and the queue of unanswered requests say everything.
+ */
+import type { Login } from './front.ts';
+import type { Request, Transaction } from './request.ts';
+import type { Words } from './values.ts';
+
+/** `lost` means that the link with the watched keys has ended, so the next `EXEC` must fail. */
+export type WatchState = 'none' | 'active' | 'lost';
+
+export const INVALIDATIONS = '__redis__:invalidate';
+/** The memory of a subscription or a setting beside its text, in bytes. */
+const ENTRY_BYTES = 80;
+/** Nodes ignore unknown capabilities, so a program could otherwise make the settings grow without a limit. */
+const MAX_LINES = 32;
+
+const withUser = (login: Login | null | undefined) => (login?.length === 1 ? ['default', login[0]] : login);
+const isSame = (a: Login | null | undefined, b: Login) => JSON.stringify(withUser(a)) === JSON.stringify(withUser(b));
+
+export class Settings {
+  protocol = 2;
+  /** The commands that set the database, the name and the like, by what they set. */
+  readonly lines = new Map<string, Words>();
+  /** The subscribed names, by the command that subscribes to them. */
+  readonly subscriptions: Readonly<Record<string, Set<string>>> = {
+    subscribe: new Set(),
+    psubscribe: new Set(),
+    ssubscribe: new Set(),
+  };
+  subscribed = 0;
+  subscribedBytes = 0;
+  isMonitor = false;
+  watch: WatchState = 'none';
+  /** The transaction whose `MULTI` has its reply, and whose `EXEC` has not. */
+  transaction: Transaction | null = null;
+  /** The login that the program has given by a command. It is `options` if that was the login of its options. */
+  private given: Login | 'options' | null = null;
+  private readonly loginOfOptions: () => Login | null;
+
+  constructor(loginOfOptions: () => Login | null) {
+    this.loginOfOptions = loginOfOptions;
+  }
+
+  /** The login for a new link. One from the program's options follows them when the password is rotated. */
+  get login(): Login | null {
+    return this.given === 'options' ? this.loginOfOptions() : this.given;
+  }
+
+  /** The login that the program's options would not restore, or null. */
+  get ownLogin(): Login | null {
+    return this.given === 'options' ? null : this.given;
+  }
+
+  get isListening(): boolean {
+    return this.subscribed > 0 || this.isMonitor;
+  }
+
+  /** Notes a setting that a node has accepted. `CLIENT TRACKING` is noted in `tracking.ts`. */
+  note({ name, words }: Request): void {
+    if (name === 'auth') this.logIn(words.slice(1));
+    else if (name === 'hello') this.noteHello(words);
+    else if (name === 'monitor') this.isMonitor = true;
+    else if (name === 'reset') this.reset();
+    else if (name === 'readwrite') this.lines.delete('readonly');
+    else if (name === 'client|setinfo') this.lines.set(`${name} ${words[2].toLowerCase()}`, words);
+    else if (name !== 'client|capa') this.lines.set(name, words);
+    else if (this.lines.size < MAX_LINES) this.lines.set(`${name} ${words.slice(2).join(' ').toLowerCase()}`, words);
+  }
+
+  private logIn(login: Login): void {
+    this.given = isSame(this.loginOfOptions(), login) ? 'options' : login;
+  }
+
+  private noteHello(words: Words): void {
+    if (words.length > 1) this.protocol = Number(words[1]);
+    for (let at = 2; at < words.length; at += 2) {
+      if (words[at].toLowerCase() === 'auth') this.logIn(words.slice(++at, at + 2));
+      else this.lines.set('client|setname', ['CLIENT', 'SETNAME', words[at + 1]]);
+    }
+  }
+
+  private reset(): void {
+    this.given = this.transaction = null;
+    this.protocol = 2;
+    this.isMonitor = false;
+    this.watch = 'none';
+    // `RESET` leaves the library's name and version.
+    for (const key of this.lines.keys()) if (!key.startsWith('client|setinfo')) this.lines.delete(key);
+    this.forgetSubscriptions();
+  }
+
+  /** @param command the command that subscribes to this kind of name */
+  setSubscribed(command: string, name: string, isSubscribed: boolean): void {
+    const names = this.subscriptions[command];
+    if (names.has(name) === isSubscribed) return;
+    if (isSubscribed) names.add(name);
+    else names.delete(name);
+    this.subscribed += isSubscribed ? 1 : -1;
+    this.subscribedBytes += (isSubscribed ? 1 : -1) * (name.length + ENTRY_BYTES);
+  }
+
+  forgetSubscriptions(): void {
+    for (const names of Object.values(this.subscriptions)) names.clear();
+    this.subscribed = this.subscribedBytes = 0;
+  }
+}

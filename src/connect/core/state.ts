@@ -1,0 +1,26 @@
+/** The parts of a circuit that its sender and its receiver share. */
+import type { Admission } from './admission.ts';
+import type { Confirmations } from './confirmations.ts';
+import type { CircuitOptions } from './front.ts';
+import type { Link } from './link.ts';
+import type { Output } from './output.ts';
+import type { Overlap } from './overlap.ts';
+import type { Ports } from './ports.ts';
+import type { RequestQueue } from './request-queue.ts';
+import type { Settings } from './settings.ts';
+import type { Tracking } from './tracking.ts';
+import type { Upstream } from './upstream.ts';
+
+export interface CircuitState {
+  readonly upstream: Upstream;
+  readonly ports: Ports;
+  readonly options: CircuitOptions;
+  readonly queue: RequestQueue;
+  readonly output: Output;
+  readonly settings: Settings;
+  readonly tracking: Tracking;
+  readonly admission: Admission;
+  readonly confirmations: Confirmations;
+  readonly link: Link | null;
+  readonly overlap: Overlap | null;
+}

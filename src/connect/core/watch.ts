@@ -1,0 +1,179 @@
+/**
+ * The *watch* observes a cluster for all circuits that have the same hosts, login and TLS settings.
+ *
+ * While all is well, it probes only the hosts in use and the lead, which is normally one socket. A late or bad report
+ * raises an *alarm*. The watch then probes further hosts as witnesses, until all has been well for `CALM_MS`. A host
+ * without a probe is judged by what the other nodes say of it.
+ */
+import type { Login } from './front.ts';
+import { Host, type HostListener } from './host.ts';
+import type { Address, Ports, Timer } from './ports.ts';
+import { isGood, preferredId, preferredOf, type Verdict, verdictOn } from './verdicts.ts';
+
+/** The interval between two requests on a probe, in ms. */
+const PROBE_MS = 200;
+/** A host gets a new probe this many ms after the last one has failed. */
+const REPROBE_MS = 500;
+const CALM_MS = 2000;
+/** During an alarm this many hosts are probed, or else those in use and one more. */
+const ALARM_PROBES = 3;
+
+/** The findings of one moment. */
+export interface Findings {
+  readonly preferred: Host | undefined;
+  /** The hosts to which new links may go. */
+  readonly good: readonly Host[];
+  verdictOn(host: Host, silenceMs: number): Verdict;
+}
+
+export interface Watcher {
+  /** Called whenever a verdict may have changed. */
+  review(findings: Findings): void;
+}
+
+export class Watch implements HostListener {
+  /** The hosts in a random order, which spreads programs over the nodes. */
+  readonly hosts: readonly Host[];
+  /** The login of the probes. */
+  login: Login | null;
+  /** When the present or the last alarm began. */
+  alarmedAt = Number.NEGATIVE_INFINITY;
+  private alarmedUntil = Number.NEGATIVE_INFINITY;
+  /** The last login that a node has accepted from a circuit. */
+  private offered: Login | null = null;
+  private wanted: readonly Host[] = [];
+  private timer: Timer | null = null;
+  private tickedAt = 0;
+  private readonly watchers = new Set<Watcher>();
+  private readonly ports: Ports;
+
+  constructor(addresses: readonly Address[], ports: Ports, login: Login | null) {
+    const drawn = addresses.map((address) => ({ address, lot: ports.random() })).sort((a, b) => a.lot - b.lot);
+    this.hosts = drawn.map(({ address }) => new Host(address, ports, this));
+    this.ports = ports;
+    this.login = login;
+  }
+
+  /** True while the watch has a watcher. Without one it has no probe and no timer. */
+  get isOn(): boolean {
+    return this.timer !== null;
+  }
+
+  join(watcher: Watcher): void {
+    this.watchers.add(watcher);
+    if (this.isOn) return;
+    this.tickedAt = this.ports.now();
+    this.timer = this.ports.every(PROBE_MS, () => this.tick());
+    this.alarm();
+  }
+
+  leave(watcher: Watcher): void {
+    if (!this.watchers.delete(watcher) || this.watchers.size > 0) return;
+    this.timer!.cancel();
+    this.timer = null;
+    this.alarmedUntil = Number.NEGATIVE_INFINITY;
+    for (const host of this.hosts) {
+      host.stopProbe();
+      host.failedAt = Math.min(host.failedAt, this.ports.now() - REPROBE_MS);
+    }
+  }
+
+  /** Notes a login that works. The probes borrow it if their own is missing, or is refused. */
+  offerLogin(login: Login): void {
+    if (JSON.stringify(login) !== JSON.stringify(this.offered ?? this.login)) this.offered = login;
+  }
+
+  onLoginRefused(): void {
+    this.login = this.offered ?? this.login;
+  }
+
+  get findings(): Findings {
+    const { hosts } = this;
+    const known = new Map<Host, { silenceMs: number; verdict: Verdict }>();
+    return {
+      preferred: preferredOf(hosts),
+      good: hosts.filter((host) => isGood(hosts, host)),
+      verdictOn(host, silenceMs) {
+        if (known.get(host)?.silenceMs !== silenceMs)
+          known.set(host, { silenceMs, verdict: verdictOn(hosts, host, silenceMs) });
+        return known.get(host)!.verdict;
+      },
+    };
+  }
+
+  private get isAlarmed(): boolean {
+    return this.ports.now() < this.alarmedUntil;
+  }
+
+  alarm(): void {
+    const isNew = !this.isAlarmed;
+    const now = this.ports.now();
+    this.alarmedUntil = now + CALM_MS;
+    if (!isNew) return;
+    this.alarmedAt = now;
+    this.arrangeProbes();
+  }
+
+  private tick(): void {
+    const now = this.ports.now();
+    // The time in which this process did not run is no silence of a host.
+    const elapsedMs = Math.min(PROBE_MS, now - this.tickedAt);
+    this.tickedAt = now;
+    for (const host of this.wanted) host.tick(elapsedMs);
+    this.review();
+  }
+
+  review(): void {
+    if (this.neededHosts().some((host) => this.isSuspect(host))) this.alarm();
+    this.arrangeProbes();
+    const { findings } = this;
+    for (const watcher of this.watchers) watcher.review(findings);
+  }
+
+  private isSuspect({ isServing, silentMs, report, id }: Host): boolean {
+    if (!isServing || silentMs > 0) return true;
+    if (report === null) return false;
+    if (!report.isFit || !report.hasMajority || report.stopping.includes(id)) return true;
+    // The preferred node may be behind a host that has not told its id yet.
+    const isUnknown = report.preferred !== '' && !this.hosts.some((other) => other.id === report.preferred);
+    return isUnknown && this.hosts.some((other) => other.id === '' && !this.hasJustFailed(other));
+  }
+
+  private hasJustFailed(host: Host): boolean {
+    return this.ports.now() - host.failedAt < CALM_MS;
+  }
+
+  /** Returns the hosts that are always probed: those in use and the preferred node, or else any one. */
+  private neededHosts(): Host[] {
+    const { hosts } = this;
+    const id = preferredId(hosts);
+    const used = hosts.filter((host) => host.links > 0);
+    const preferred = id === '' ? undefined : [...used, ...hosts].find((host) => host.id === id);
+    if (preferred !== undefined && !used.includes(preferred)) used.push(preferred);
+    return used.length > 0 ? used : [hosts.find((host) => isGood(hosts, host)) ?? hosts[0]];
+  }
+
+  private wantedHosts(): readonly Host[] {
+    const { hosts } = this;
+    const needed = this.neededHosts();
+    if (!this.isAlarmed) return needed;
+    const id = preferredId(hosts);
+    const byLastFailure = hosts.toSorted((a, b) => Number(a.failedAt > b.failedAt) - Number(a.failedAt < b.failedAt));
+    const isFound = id === '' || hosts.some((host) => host.id === id);
+    const unknown = isFound ? [] : byLastFailure.filter((host) => host.id === '');
+    const usable = hosts.filter((host) => host.isProbed && (host.isPending || isGood(hosts, host)));
+    const witness = usable.filter((host) => !needed.includes(host) && host.id !== '').slice(0, 1);
+    const kept = needed.filter((host) => host.links > 0 || (host.id !== '' && host.id === id));
+    const ranked = new Set([...kept, ...witness, ...unknown, ...usable, ...byLastFailure]);
+    return [...ranked].slice(0, Math.max(ALARM_PROBES, kept.length + 1));
+  }
+
+  private arrangeProbes(): void {
+    if (!this.isOn) return;
+    this.wanted = this.wantedHosts();
+    for (const host of this.hosts) {
+      if (!this.wanted.includes(host)) host.stopProbe();
+      else if (!host.isProbed && this.ports.now() - host.failedAt >= REPROBE_MS) host.startProbe();
+    }
+  }
+}

@@ -1,0 +1,20 @@
+/** Lets all clients of a process with the same hosts, login and TLS settings share one watch, and so its probes. */
+import { isDeepStrictEqual } from 'node:util';
+import type { Login } from './core/front.ts';
+import type { Address } from './core/ports.ts';
+import { Upstream } from './core/upstream.ts';
+import { type DialOptions, NodePorts } from './node-ports.ts';
+
+/** An upstream lives as long as a client refers to it. */
+let known: { key: unknown; upstream: WeakRef<Upstream> }[] = [];
+
+export function upstreamFor(addresses: readonly Address[], options: DialOptions, login: Login | null): Upstream {
+  const { tls, family, connectTimeout } = options;
+  const key = [addresses.map(({ host, port }) => `${host} ${port}`).sort(), tls, family, login];
+  known = known.filter(({ upstream }) => upstream.deref() !== undefined);
+  let upstream = known.find((entry) => isDeepStrictEqual(entry.key, key))?.upstream.deref();
+  if (upstream !== undefined) return upstream;
+  upstream = new Upstream(addresses, new NodePorts({ tls, family, connectTimeout }), login);
+  known.push({ key, upstream: new WeakRef(upstream) });
+  return upstream;
+}
