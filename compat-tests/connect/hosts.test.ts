@@ -1,11 +1,11 @@
 // @isolation shared
 /** How `connect` finds, judges and leaves its hosts when no cluster helps it: logins, TLS, silence, and its own end. */
+import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { connect } from '../../src/client.ts';
-import { cases, scaledTest, test } from '../../src/sim/effort.ts';
 import { Certificates, noOpenssl } from '../harness/certificates.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
@@ -57,7 +57,7 @@ for (const kind of cases(['a user with few rights'], ['a plain Redis']))
     },
   );
 
-test('a client and its duplicates share at most three probes, which end with the last of them', async (t) => {
+longTest('a calm process has one probe for a client and its duplicates, which ends with the last of them', async (t) => {
   const { port } = await startNode(t);
   const relays = await Promise.all([1, 2, 3, 4, 5].map(() => Relay.start(t, port)));
   const count = (probes: boolean) =>
@@ -71,9 +71,9 @@ test('a client and its duplicates share at most three probes, which end with the
   );
   const duplicates = [kept(t, redis.duplicate()), kept(t, redis.duplicate())];
   await Promise.all(duplicates.map((duplicate) => duplicate.ping()));
-  await eventually(() => assert.deepEqual([count(true), count(false)], ['00111', '00003']));
+  await eventually(() => assert.deepEqual([count(true), count(false)], ['00001', '00003']));
   await Promise.all([redis.quit(), duplicates[0].quit()]);
-  await eventually(() => assert.deepEqual([count(true), count(false)], ['00111', '00001']));
+  await eventually(() => assert.deepEqual([count(true), count(false)], ['00001', '00001']));
   duplicates[1].disconnect();
   await eventually(() => assert.deepEqual([count(true), count(false)], ['00000', '00000']));
 });

@@ -78,13 +78,13 @@ test('commands that were never sent go to the next node in their order, even wit
   assert.deepEqual(await redis.lrange('events', 0, -1), ['close', 'reconnecting', 'connecting', 'connect', 'ready']);
 });
 
-test('a pipeline is repeated whole or not at all', async (t) => {
+test('the reads of a pipeline are repeated behind its last write in doubt', async (t) => {
   const { redis, loseReplies } = await setUp(t);
   const [mixed, reads] = await loseReplies(() => [
     redis.pipeline().get('n').incr('n').get('n').exec(),
     redis.pipeline().get('n').exists('n').exec(),
   ]);
-  assert.deepEqual(codesOf(mixed), ['ABORTED', 'INDOUBT', 'ABORTED']);
+  assert.deepEqual(codesOf(mixed), ['ABORTED', 'INDOUBT', '1']);
   assert.deepEqual(codesOf(reads), ['1', 1]);
 });
 
@@ -94,19 +94,54 @@ test('a transaction whose EXEC was sent is in doubt if it writes, and is repeate
   assert.deepEqual(got, ['INDOUBT', [[null, '1']]]);
 });
 
-test('after a lost MULTI everything up to EXEC or DISCARD fails', async (t) => {
-  const { redis, cut } = await setUp(t);
-  for (const [end, result] of [
-    ['exec', 'ABORTED'],
-    ['discard', 'OK'],
-  ]) {
+test('an open transaction goes on after a loss, with its scripts and with its errors', async (t) => {
+  const { node, redis, cut } = await setUp(t);
+  const sha = String(await redis.script('LOAD', 'return 7'));
+  const endAfterLoss = async (end: string, ...queued: string[][]) => {
     await redis.multi({ pipeline: false });
-    await redis.incr('n');
+    for (const [name, ...args] of queued) await outcome(redis.call(name, args));
+    await node.call('SCRIPT', 'FLUSH');
     await cut();
-    assert.equal(await outcome(redis.incr('n')), 'ABORTED');
-    const results = await redis.pipeline().incr('n').call(end).get('n').exec();
-    assert.deepEqual(codesOf(results), ['ABORTED', result, null]);
-  }
+    assert.equal(await redis.incr('n'), 'QUEUED');
+    return outcome(redis.call(end));
+  };
+  assert.equal(await endAfterLoss('discard', ['INCR', 'n']), 'OK');
+  assert.equal(await endAfterLoss('exec', ['NOSUCH']), 'EXECABORT');
+  assert.deepEqual(await endAfterLoss('exec', ['INCR', 'n'], ['EVALSHA', sha, '0']), [1, 7, 2]);
+  await redis.script('FLUSH');
+  await cut();
+  assert.equal(await outcome(redis.evalsha(sha, 0)), 'NOSCRIPT');
+});
+
+test('after an outage of all hosts the name is back, and neither a WATCH nor a MULTI is assumed', async (t) => {
+  const { redis, relays } = await setUp(t, { retryStrategy: () => 10, maxRetriesPerRequest: null });
+  const other = kept(t, redis.duplicate());
+  await Promise.all([redis.select(3), redis.client('SETNAME', 'kept'), redis.watch('w')]);
+  await Promise.all([other.multi({ pipeline: false }), other.incr('m')]);
+  for (const relay of relays) relay.goAway();
+  await eventually(() => assert.deepEqual([redis.status === 'ready', other.status === 'ready'], [false, false]));
+  for (const relay of relays) relay.comeBack();
+  assert.equal(await redis.multi().incr('w').exec(), null);
+  assert.match(String(await redis.client('INFO')), /name=kept .* db=3 /);
+  await other.ping().catch(() => {});
+  assert.deepEqual([await outcome(other.incr('m')), await outcome(other.exec())], ['ABORTED', 'ABORTED']);
+  assert.equal(await other.incr('m'), 1);
+});
+
+test('a CLIENT CACHING just before a loss applies to its command on the next link', async (t) => {
+  const { node, redis, cut } = await setUp(t, { protocol: 2 });
+  const [receiver, heard] = [kept(t, redis.duplicate()), new Set()];
+  const id = await receiver.client('ID');
+  await receiver.on('message', (_, keys) => heard.add(keys)).subscribe('__redis__:invalidate');
+  await redis.client('TRACKING', 'ON', 'REDIRECT', id, 'OPTIN');
+  await redis.client('CACHING', 'YES');
+  let invalidations = 0;
+  redis.on('invalidate', () => invalidations++);
+  await cut();
+  await eventually(async () => assert.match(String(await node.call('CLIENT', 'LIST')), /cmd=client\|caching/));
+  await redis.get('cached');
+  await node.call('SET', 'cached', 'new');
+  await eventually(() => assert.deepEqual([heard.has('cached'), invalidations > 0], [true, true]));
 });
 
 test('an EXEC that has lost its WATCH returns null, and one that was sent is in doubt', async (t) => {
@@ -238,6 +273,27 @@ test('update merges siblings with their context, honours keyPrefix, and repeats 
   assert.equal(merges, 1);
   await redis.update('cart', () => null);
   assert.deepEqual((await redis.dget('cart'))[1], []);
+});
+
+test('update keeps the TTL and the bytes, also at a node without KEEPTTL, and merges again while siblings abound', async (t) => {
+  const { node, redis } = await setUp(t, { keyPrefix: 'p:' });
+  const bytes = Buffer.from([0xff, 0xfe]);
+  const dset = redis.dset.bind(redis);
+  for (const option of ['KEEPTTL', 'UNKNOWN']) {
+    redis.dset = (key, value, ...words) => dset(key, value, ...words.map((word) => (word === 'KEEPTTL' ? option : word)));
+    await redis.set('k', bytes, 'EX', 1000);
+    await redis.updateBuffer('k', ([latest]) => Buffer.concat([latest, latest]), 'R', 1, 'W', 1);
+    assert.deepEqual((await redis.dgetBuffer('k'))[1], [Buffer.concat([bytes, bytes])]);
+    assert.ok((await redis.ttl('k')) > 900, `the TTL is lost with ${option}`);
+  }
+  const results = await redis.pipeline([['dset', 'd', bytes]]).dgetBuffer('d').ddel('d').dget('d').exec();
+  assert.deepEqual(codesOf(results).map((reply) => (Array.isArray(reply) ? reply[1] : typeof reply)), ['string', [bytes], 'string', []]);
+  assert.deepEqual(codesOf(await redis.multi().dset('d', 'x').lpop('d').exec())[1], 'WRONGTYPE');
+  assert.equal(await node.call('GET', 'p:d'), 'x');
+
+  const union = (i: number) => (siblings: string[]) => [...new Set([...siblings.join().split(','), `${i}`])].join();
+  await Promise.all(Array.from({ length: 120 }, (_, i) => redis.update('set', union(i))));
+  assert.equal(new Set((await redis.dget('set'))[1].join().split(',').filter(Boolean)).size, 120);
 });
 
 for (const enableAutoPipelining of [false, true])

@@ -15,18 +15,32 @@ export class Relay {
   losesReplies = false;
   /** True while nothing passes in either direction, on any connection. */
   isSilent = false;
+  private isAway = false;
   private readonly links = new Set<Link>();
 
   static async start(scope: Scope, port: number): Promise<Relay> {
     const relay = new Relay();
-    const listener = createServer((client) => relay.link(client, connect(port, '127.0.0.1')));
+    const listener = createServer((client) => {
+      if (relay.isAway) client.on('error', () => {}).resetAndDestroy();
+      else relay.link(client, connect(port, '127.0.0.1'));
+    });
     await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve));
     relay.host = `127.0.0.1:${(listener.address() as AddressInfo).port}`;
     atEnd(scope, () => {
       listener.close();
-      for (const { client } of relay.links) client.destroy();
+      relay.goAway();
     });
     return relay;
+  }
+
+  /** Ends all connections, and resets new ones until `comeBack`. */
+  goAway(): void {
+    this.isAway = true;
+    for (const { client } of this.links) client.destroy();
+  }
+
+  comeBack(): void {
+    this.isAway = false;
   }
 
   count(probes: boolean): number {

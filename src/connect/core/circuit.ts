@@ -381,7 +381,8 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     if (settings.watch === 'active') settings.watch = 'lost';
     this.confirmations.onLoss();
     this.receiver.onLoss();
-    this.tracking.onLoss();
+    // A program that closes the receiver of its invalidations knows that.
+    if (!this.isClosed || !(this.hasHungUp || this.receiver.hasQuit)) this.tracking.onLoss();
     if (!this.isClosed || doubts > 0) this.ports.soon(() => this.front.onLoss?.(doubts));
     if (!this.isTorn) this.receiver.answerLocals();
     if (hasGap && settings.isListening && !this.isClosed) this.onGap(null);

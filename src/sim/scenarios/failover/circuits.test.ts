@@ -1,0 +1,220 @@
+// @isolation simulated
+/** The client core on a simulated cluster: what its programs see while nodes stop and die, and while links break. */
+import assert from 'node:assert/strict';
+import { Party } from '../../../connect/core/choice.ts';
+import { Circuit } from '../../../connect/core/circuit.ts';
+import { Upstream } from '../../../connect/core/upstream.ts';
+import { encode } from '../../../connect/core/values.ts';
+import { CLIENT_PORT, type Machine, SimCluster } from '../../cluster.ts';
+import { bulkSeeds, laterTest, test, tiers } from '../../effort.ts';
+import { CircuitPorts } from '../../world/circuit-ports.ts';
+import { ErrorReply, Push, type Resp, RespReader } from '../../world/resp-reader.ts';
+
+const OPTIONS = {
+  ...{ patienceMs: 30_000, silenceMs: 6000, resends: true, afterGap: 'resubscribe' },
+  ...{ maxRequestBytes: 1e6, maxPendingBytes: 1e6 },
+} as const;
+
+class Program {
+  readonly circuit: Circuit;
+  readonly messages: string[] = [];
+  private readonly waiting: ((reply: Resp) => void)[] = [];
+
+  constructor({ upstream, party, ports }: Stage) {
+    const reader = new RespReader();
+    const onReplies = (bytes: Buffer) => {
+      for (const reply of reader.read(bytes.toString('latin1'))) {
+        if (reply instanceof Push) this.messages.push(String(reply.items[2]));
+        else this.waiting.shift()!(reply instanceof ErrorReply ? reply.message.split(' ')[0] : reply);
+      }
+    };
+    this.circuit = new Circuit(upstream, party, ports, { onReplies, onClose: (error) => assert.ifError(error) }, OPTIONS);
+  }
+
+  /** Sends a pipeline. An error becomes its code. */
+  send(...lines: string[]): Promise<Resp[]> {
+    this.circuit.write(Buffer.concat(lines.map((line) => encode(line.split(' ')))));
+    return Promise.all(lines.map(() => new Promise<Resp>((resolve) => this.waiting.push(resolve))));
+  }
+}
+
+class Stage extends SimCluster {
+  readonly ports: CircuitPorts;
+  readonly upstream: Upstream;
+  readonly party: Party;
+  /** For each counter, the reply to its only increment. */
+  readonly writes = new Map<string, Resp>();
+  readonly items = { pushed: [] as string[], popped: [] as string[] };
+  readonly published: string[] = [];
+  /** The replies that one healthy Redis would not have given. */
+  readonly oddities: Resp[] = [];
+  readonly programs: Program[] = [];
+  private readonly loops: Promise<void>[] = [];
+  private isOver = false;
+
+  constructor(seed: number, movesTogether: boolean) {
+    const settings = [
+      ['cluster-coordinators', 'one'],
+      ['linearizable-keys', 'all', '*'],
+      ['databases', '2'],
+      ['in-doubt-code', 'INDOUBT'],
+    ];
+    super({ seed, nodes: 3, partitions: 4, appendfsync: 'always', settings });
+    this.ports = new CircuitPorts(this.network, this.time, '10.4.0.1', seed);
+    this.party = new Party(movesTogether);
+    const addresses = this.machines.map(({ host }) => ({ host, port: CLIENT_PORT }));
+    this.upstream = new Upstream(addresses, this.ports, null);
+  }
+
+  get node(): Machine {
+    return this.machines.find(({ host }) => host === this.party.host!.address.host)!;
+  }
+
+  program(): Program {
+    this.programs.push(new Program(this));
+    return this.programs.at(-1)!;
+  }
+
+  private loop(step: (program: Program, n: number) => Promise<unknown>): void {
+    const program = this.program();
+    const run = async () => {
+      await program.send('SELECT 1');
+      for (let n = 0; !this.isOver; await this.time.sleep(40 * this.ports.random())) await step(program, n++);
+    };
+    this.loops.push(run());
+  }
+
+  private expect(reply: Resp, right: Resp): boolean {
+    if (reply !== right) this.oddities.push(reply);
+    return reply === right;
+  }
+
+  private wrote(key: string, reply: Resp): void {
+    this.writes.set(key, reply);
+    this.expect(reply, 1);
+  }
+
+  /** Starts programs that pipeline, transact, watch, publish, push and pop. */
+  work(): void {
+    this.loop(async (p, n) => {
+      const [echo, a, b] = await p.send(`ECHO ${n}`, `INCR a${n}`, `INCR b${n}`);
+      this.expect(echo, String(n));
+      this.wrote(`a${n}`, a);
+      this.wrote(`b${n}`, b);
+    });
+    for (const first of ['PING', 'WATCH w'])
+      this.loop(async (p, n) => {
+        const key = `${first[0]}${n}`;
+        for (const line of [first, 'MULTI', `INCR ${key}`]) await p.send(line).then(() => this.time.sleep(5));
+        const [reply] = await p.send('EXEC');
+        this.wrote(key, Array.isArray(reply) ? reply[0] : reply);
+      });
+    this.loop(async (p, n) => {
+      const [pushed, heard] = await p.send(`RPUSH list ${n}`, 'PUBLISH news same');
+      if (typeof pushed === 'number' || this.expect(pushed, 1)) this.items.pushed.push(String(n));
+      if (typeof heard === 'number' || this.expect(heard, 1)) this.published.push('same');
+    });
+    this.loop(async (p) => {
+      const [reply] = await p.send('BLPOP list 0.3');
+      if (Array.isArray(reply)) this.items.popped.push(String(reply[1]));
+      else this.expect(reply, null);
+    });
+  }
+
+  /** Ends the programs, checks that each write has run as often as its reply says, and returns the items that are left. */
+  async finish(): Promise<string[]> {
+    this.isOver = true;
+    await Promise.all(this.loops);
+    await this.time.sleep(500);
+    const keys = [...this.writes.keys()];
+    const [, values, left] = await this.program().send('SELECT 1', `MGET ${keys.join(' ')}`, 'LRANGE list 0 -1');
+    for (const [i, key] of keys.entries()) {
+      const [reply, value] = [this.writes.get(key), (values as Resp[])[i]];
+      const allowed = reply === 1 ? ['1'] : reply === 'INDOUBT' ? ['1', null] : [null];
+      assert.ok(allowed.includes(value as string), `${key} is ${value} after the reply ${reply}`);
+    }
+    assert.ok(keys.length > 20, `only ${keys.length} writes`);
+    return left as string[];
+  }
+
+  async restart(machine: Machine): Promise<void> {
+    await this.start(machine);
+    assert.ok(await this.ready(60_000), this.unready()!);
+  }
+}
+
+/** Stops the programs' node, and lets them return to it once it is the lead again. */
+async function rideThroughStop(seed: number, movesTogether: boolean, waitsForReturn: boolean): Promise<void> {
+  const s = new Stage(seed, movesTogether);
+  await s.play(async () => {
+    await s.time.sleep(1000);
+    const listener = s.program();
+    await listener.send('HELLO 3', 'SUBSCRIBE news');
+    s.work();
+    await s.time.sleep(300);
+    const lead = s.node;
+    await s.stop(lead);
+    if (waitsForReturn) {
+      await s.restart(lead);
+      const isBack = ({ circuit: { link } }: Program) => link?.phase === 'open' && link.host.address.host === lead.host;
+      const following = movesTogether ? s.programs : s.programs.slice(1, 5);
+      await s.time.waitFor('the return to the lead', () => following.every(isBack), 60_000, 5);
+      assert.equal(isBack(listener), movesTogether);
+    }
+    const left = await s.finish();
+    assert.deepEqual(s.oddities, []);
+    assert.deepEqual([...s.items.popped, ...left], s.items.pushed);
+    assert.equal(listener.messages.length, s.published.length);
+  });
+}
+
+test('programs notice nothing of a clean stop', () => rideThroughStop(1, true, false));
+
+for (const movesTogether of [true, false])
+  laterTest(`programs notice nothing of the lead's restart, ${movesTogether ? 'together' : 'each by itself'}`, async () => {
+    for (const seed of tiers([], [2], [3, 4, 5, 6, 7, 8])) await rideThroughStop(seed, movesTogether, true);
+  });
+
+laterTest('no write runs twice and no reply is wrong while links break, and nodes die, freeze and are cut off', async () => {
+  for (const seed of bulkSeeds(0, 40)) {
+    const s = new Stage(seed, seed % 2 === 0);
+    const { ports, network, time } = s;
+    const faults = [
+      async () => {
+        for (let i = 0; i < 30; i++, await time.sleep(20 * ports.random()))
+          for (const link of ports.links) if (ports.random() < 0.3) link.destroy();
+      },
+      async (node: Machine) => {
+        s.kill(node);
+        await time.sleep(2000);
+        await s.restart(node);
+      },
+      async (node: Machine) => {
+        s.pause(node);
+        await time.sleep(3000);
+        assert.notEqual(s.node, node);
+        s.resume(node);
+      },
+      async (node: Machine) => {
+        const others = s.machines.filter((other) => other !== node).map(({ host }) => host);
+        network.partition([node.host], others);
+        await time.sleep(5000);
+        assert.notEqual(s.node, node);
+        network.healAll();
+      },
+    ];
+    await s.play(async () => {
+      await time.sleep(1000);
+      s.work();
+      for (let i = 0; i < 2; i++) {
+        await time.sleep(300);
+        await faults[(seed + i) % faults.length](s.node);
+        assert.ok(await s.ready(60_000), s.unready()!);
+      }
+      const kept = [...s.items.popped, ...(await s.finish())];
+      assert.equal(new Set(kept).size, kept.length, `an item came twice with the seed ${seed}`);
+      const known = ['INDOUBT', 'ABORTED', 'TRYAGAIN', 'CLUSTERDOWN', 'EXECABORT', null];
+      for (const reply of s.oddities) assert.ok(known.includes(reply as string), `${reply} with the seed ${seed}`);
+    });
+  }
+});
