@@ -43,7 +43,7 @@ const ACTIONS = {
   backpressure: [AFTER, RUN,      RUN,    RUN,   RUN,         NOW,  NOW],
   /** A command waits for a disk or a peer, and for none of the things below. */
   command:      [AFTER, RUN,      RUN,    RUN,   RUN,         NOW,  NOW],
-  /** A blocking command makes its first attempt, and either began after the FIN or loses nothing with its reply. */
+  /** A blocking command makes an attempt, and either began after the FIN or has nothing to put back without a reply. */
   attempt:      [AFTER, RUN,      RUN,    RUN,   NOW,         NOW,  NOW],
   /** A blocking command waits for an element, which nobody may be left to receive. */
   blocked:      [AFTER, RUN,      RUN,    AFTER, NOW,         NOW,  NOW],
