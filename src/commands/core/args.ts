@@ -186,3 +186,8 @@ export function deleteKey({ keys, db }: CommandContext, o: StoredKey): void {
   keys.writer.remove(db, o);
   keys.listener.notify?.(db, 'del', o.key, 'g');
 }
+
+/** Returns the number of arguments of the option of `DGET`, `DSET` or `DDEL` that begins at argument i. */
+export function optionLength(argv: Argv, i: number): number {
+  return argv.is(i, 'KEEPTTL') ? 1 : 2;
+}

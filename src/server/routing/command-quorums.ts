@@ -8,6 +8,7 @@
 import { ReplyError } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { ReadOptions } from '../../cluster/replication/read-coordinator.ts';
+import { optionLength } from '../../commands/core/args.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
@@ -45,7 +46,7 @@ export class CommandQuorums {
     let readQuorum = 0;
     let writeQuorum = 0;
     let timeoutMs = 0;
-    for (let i = from; i + 1 < argv.argc; i += 2) {
+    for (let i = from; i + 1 < argv.argc; i += optionLength(argv, i)) {
       if (argv.is(i, 'R')) readQuorum = argv.int(i + 1);
       else if (argv.is(i, 'W')) writeQuorum = argv.int(i + 1);
       else if (argv.is(i, 'TIMEOUT')) timeoutMs = argv.int(i + 1);
@@ -89,7 +90,10 @@ export class CommandQuorums {
       places.set(`${db.index}:${key}`, runner.store.placeOf(db, key));
     }
     const ticket = runner.suspend(client, argv, 'quorum_read');
-    this.quorumRead(runner.table.resolve(argv)!, [...places.values()], options).then(
+    const command = runner.table.resolve(argv)!;
+    // Whether a `DSET` is blind depends on its options.
+    const isBlind = command.quorumAt === undefined ? command.spec.blind === true : !command.restsOnState(argv);
+    this.quorumRead(command, [...places.values()], options, isBlind).then(
       () => {
         client.routing.hasQuorumRead = true;
         runner.retry(ticket);
@@ -103,7 +107,12 @@ export class CommandQuorums {
    * Reads keys from R replicas for a command. A script or transaction waits for replicas that may only be slow, unless
    * a minimum of copies is configured; then the read fails at once.
    */
-  async quorumRead(command: Command, places: readonly KeyPlace[], options: ReadOptions): Promise<void> {
+  async quorumRead(
+    command: Command,
+    places: readonly KeyPlace[],
+    options: ReadOptions,
+    isBlind = command.spec.blind === true,
+  ): Promise<void> {
     const { cluster, runner } = this;
     this.stats.freshened++;
     const read = (place: KeyPlace) =>
@@ -112,7 +121,7 @@ export class CommandQuorums {
         : cluster.reads.read(place, options);
     const reads = places.map(read);
     // A blind write, which does not depend on the old value, is accepted even if no home replica is reachable.
-    const all = command.spec.blind === true && options.min === 1 ? Promise.allSettled(reads) : Promise.all(reads);
+    const all = isBlind && options.min === 1 ? Promise.allSettled(reads) : Promise.all(reads);
     const { delays } = runner.server;
     const since = delays.now();
     try {
