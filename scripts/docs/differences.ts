@@ -47,6 +47,7 @@ export const DIFFERENCES: Topics = {
   'Connections and statistics': [
     '`CLIENT PAUSE` holds back no `CLIENT` command except another `CLIENT PAUSE`. So `CLIENT UNPAUSE` can end even a pause of all commands.',
     'In a cluster, `CLIENT PAUSE` also holds the commands that other nodes forward to the paused one. As in Redis, they wait for as long as the pause lasts, and do not run if their client has closed. If the paused node stops or fails, they run at its successor, unless their client has closed at least 0.2 s before. If the node of their client stops, they fail with `CLUSTERDOWN`. A client that is blocked at the paused node keeps its turn, and can delay the clients that wait at other nodes by several seconds.',
+    'In a cluster, a client id has up to 53 bits, so that it names no other client at another node or after a restart.',
     '`CLIENT LIST` shows no query buffer for a connection, because all connections share one.',
     'When a client with `CLIENT TRACKING` sends tens of commands in one write, it gets their invalidations after all the replies.',
     '`total_commands_processed` counts the commands that a node receives, including refused and queued ones. It leaves out those that a script calls.',

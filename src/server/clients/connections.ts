@@ -13,6 +13,7 @@ import { HOLD, STOPPED } from '../../session/connection-state.ts';
 import type { Dispatch } from '../execution/dispatch.ts';
 import type { Output } from '../execution/output.ts';
 import type { ClusterRouting } from '../routing/cluster-routing.ts';
+import { ClientIds } from './client-ids.ts';
 import { ClientLimits } from './client-limits.ts';
 import { InputFlow } from './input-flow.ts';
 import { refusalOf, refuse } from './refusals.ts';
@@ -22,7 +23,8 @@ export class Connections {
   readonly clients = new Map<number, Client>();
   readonly limits: ClientLimits;
   readonly input: InputFlow;
-  private nextClientId = 1;
+  private readonly ids: ClientIds;
+  private lastSerial = 0;
   private readonly server: Server;
   private readonly output: Output;
   private readonly dispatch: Dispatch;
@@ -32,6 +34,7 @@ export class Connections {
   constructor(dispatch: Dispatch<ClusterRouting>, onGone: (client: Client) => void) {
     this.server = dispatch.server;
     this.limits = new ClientLimits(dispatch.server);
+    this.ids = new ClientIds(dispatch.server.nodeId);
     this.output = dispatch.output;
     this.dispatch = dispatch;
     this.onGone = onGone;
@@ -53,7 +56,9 @@ export class Connections {
       refuse(connection, refusal);
       return;
     }
-    const client = new Client(this.nextClientId++, connection, server.clock.now());
+    const now = server.clock.now();
+    const id = this.ids.next(now, server.routing?.cluster.ring.members ?? null);
+    const client = new Client(id, connection, now, ++this.lastSerial);
     client.isSentinel = isSentinel;
     server.users.beginAsDefault(client);
     client.input.parser.maxBulkBytes = Math.min(server.config.num('proto-max-bulk-len'), MAX_STRING_BYTES);

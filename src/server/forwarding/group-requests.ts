@@ -48,7 +48,7 @@ export class GroupRequests {
     const { configuration, ballot } = position;
     const after = isInDoubt ? command.request!.after : position.after;
     const sequence = this.firstSequence + order;
-    const connectionId = connection?.id ?? 0;
+    const connectionId = connection?.serial ?? 0;
     command.request = {
       tag: this.tag,
       sequence,

@@ -20,7 +20,7 @@ const REFUSED_MS = 15_000;
 /** Old entries are removed from `refusedTurns` and from `bursts` once they have this many entries. */
 const MANY_REFUSED = tunable('refused-turns', 1024, 1);
 
-/** Returns a cluster-wide name for a connection, from the forwarding process's tag and the connection's id there. */
+/** Returns a cluster-wide name for a connection, from the forwarding process's tag and its `Client.serial` there. */
 const nameOf = (tag: number, connection: number) => `${tag}:${connection}`;
 /** Returns a number in place of that name, without allocating. Connections that share one share their flow control. */
 const numberOf = (tag: number, connection: number) => (tag ^ connection) & 0x3fff_ffff;
