@@ -1,6 +1,6 @@
 /**
  * Implements `DYNAMO PROBE`, which the package's client sends to a few nodes several times a second (`connect/host`). The
- * reply is also the notice of a clean stop, since a stopping node serves for one more second and waits for nobody.
+ * reply is also the notice of a clean stop, since a stopping node keeps serving for a while (`server/failover/failover`).
  */
 import { reachesMajority } from '../../services/failover/standing.ts';
 import { whyNotWritable } from '../../services/writability.ts';
@@ -22,6 +22,7 @@ function probe({ server, out }: CommandContext): void {
     stopping: [...new Set([...members, server.nodeId])].filter((id) => cluster?.stopping.has(id)),
     lost: members.filter((id) => !cluster!.peers.isHealthy(id) && cluster!.deadLinks.relayTo(id) === undefined),
     busy: members.filter((id) => cluster!.peers.byId.get(id)?.isBusy),
+    capa: ['goodbye', 'message-ids'],
   });
 }
 
@@ -29,8 +30,9 @@ export const probeSubcommand: CommandSpec = dynamoCommand({
   name: 'probe',
   since: '0.9.0',
   arity: 2,
-  flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
+  flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy', 'skip_monitor'],
   complexity: 'O(N) where N is the number of nodes.',
-  summary: 'Tells a client whether this node is fit, which node it should use, and which are stopping, lost or busy.',
+  summary:
+    'Tells a client whether this node is fit, which node it should use, which are stopping, lost or busy, and which words of CLIENT CAPA have an effect.',
   handler: probe,
 });

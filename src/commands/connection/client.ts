@@ -92,9 +92,13 @@ function setinfo(c: CommandContext): void {
   c.out.ok();
 }
 
-/** Accepts the capabilities that a client announces. None of them changes the server's behaviour. */
-function capa(c: CommandContext): void {
-  c.out.ok();
+/** Records the capabilities that a client announces. Unknown ones are ignored, as in Valkey. */
+function capa({ argv, client, out }: CommandContext): void {
+  for (let i = 2; i < argv.argc; i++) {
+    if (argv.is(i, 'GOODBYE')) client.wantsGoodbye = true;
+    else if (argv.is(i, 'MESSAGE-IDS')) client.wantsMessageIds = true;
+  }
+  out.ok();
 }
 
 function noEvict(c: CommandContext): void {
@@ -117,6 +121,8 @@ function reply(c: CommandContext): void {
   else if (argv.is(2, 'SKIP')) {
     if (client.replyMode !== REPLY_OFF) client.replyMode = REPLY_SKIP_NEXT;
   } else throw SYNTAX_ERROR;
+  // Commands will run without a reply, so a goodbye would no longer be true.
+  if (client.replyMode !== REPLY_ON) client.wantsGoodbye = false;
 }
 
 // ------------------------------------------------------------------ other clients
@@ -171,7 +177,7 @@ export const clientCommands: CommandSpec[] = [
       arity: -3,
       since: '8.0.0',
       syntax: 'capability [capability ...]',
-      summary: "Takes note of what the client can do. It is Valkey's; nothing rests on it here.",
+      summary: 'Announces what the client can do. The words `goodbye` and `message-ids` ask for further pushes.',
       handler: capa,
     }),
     sub({

@@ -128,6 +128,8 @@ function reset(c: CommandContext): void {
   client.name = server.connectionMemory.rename(client, client.name, '');
   client.noEvict = false;
   client.noTouch = false;
+  client.wantsGoodbye = false;
+  client.wantsMessageIds = false;
   client.readsReplicas = false;
   client.replyMode = REPLY_ON;
   server.users.beginAsDefault(client);

@@ -5,11 +5,14 @@
  * does not run, or its reply leaves before the connection is closed. A client first finishes the pipeline or
  * transaction that it has begun, because clients also repeat or abort the whole of one that was cut short. Every wait
  * is bounded.
+ *
+ * A client that has sent `CLIENT CAPA goodbye` gets a *goodbye* before the close: a promise that no command without a
+ * reply has run or ever will. The client then sends those commands again, so in any doubt the goodbye is left out.
  */
 
 import { NOBODY } from '../../ports/transport.ts';
 import type { Server } from '../../services/context.ts';
-import type { Client } from '../../session/client.ts';
+import { type Client, REPLY_ON } from '../../session/client.ts';
 import { traitsOf } from '../../session/client-libraries.ts';
 import { HOLD, STOPPED } from '../../session/connection-state.ts';
 import type { Output } from '../execution/output.ts';
@@ -33,6 +36,8 @@ const ACTIVE_MS = 200;
  */
 const LINGER_MS = 1000;
 const POLL_MS = 5;
+/** The goodbye is a push in RESP2 too, because a script can return any reply of RESP2. */
+const GOODBYE = Buffer.from('>1\r\n$7\r\ngoodbye\r\n');
 
 /**
  * Returns true if the end of this connection may make its program drop its other connections at once, with their
@@ -40,6 +45,19 @@ const POLL_MS = 5;
  */
 function endsOthers(client: Client): boolean {
   return client.subscriptions !== null || traitsOf(client).endsOtherConnections === true;
+}
+
+/**
+ * Returns true if every command that a client at rest has run has its reply in the socket.
+ * @param unsent the clients with output that waits for the end of a tick, the journal or replicas
+ */
+function isFullyAnswered(client: Client, unsent: ReadonlySet<Client>): boolean {
+  const { output, progress, replyMode, state } = client;
+  // A silent listener counts as at rest even with unsent output, among which there may be replies.
+  if (output.isWaiting || unsent.has(client)) return false;
+  // A parked script or transaction is undone, except for the steps whose replies it keeps for its next run.
+  if (progress !== null && progress.lastingReplies.size + progress.replies.size > 0) return false;
+  return replyMode === REPLY_ON && state.takesCommands;
 }
 
 /** One call of `Drain.closeAll` or `Drain.sendAway`. */
@@ -123,9 +141,13 @@ export class Drain {
       const due = open.filter((client) => awaited.get(client) !== client.reads || now - began >= ACTIVE_MS);
       for (const client of due) this.connections.end(client, 'dismissal');
       const busy = new Set(this.notAtRest(due, HOLD.end, now - began >= PIPELINE_MS || now >= until));
-      for (const client of due)
-        if (!busy.has(client) && !client.isClosed)
-          sockets.push(this.hangUp(client, isActive(client) ? Math.min(LINGER_MS, until - now) : 0));
+      let unsent: Set<Client> | undefined;
+      for (const client of due) {
+        if (busy.has(client) || client.isClosed) continue;
+        if (client.wantsGoodbye && isFullyAnswered(client, (unsent ??= this.output.clientsWithHeldOutput())))
+          client.connection.write(GOODBYE, 0, GOODBYE.length);
+        sockets.push(this.hangUp(client, isActive(client) ? Math.min(LINGER_MS, until - now) : 0));
+      }
       open = open.filter((client) => !client.isClosed);
     };
     this.checks.add(check);

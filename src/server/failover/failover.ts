@@ -18,6 +18,12 @@ import { SWITCH_MASTER, SwitchMaster } from './switch-master.ts';
 
 /** A stopping node serves for this many ms after it has sent its clients away. */
 export const SERVE_MS = 1000;
+/** The node serves for up to this many further ms while a client that moves by itself is still there. */
+export const EXTRA_SERVE_MS = 4000;
+const POLL_MS = 50;
+
+/** Returns true if the client will leave by itself. A blocked client stays until the node closes its connection. */
+const isAboutToMove = (client: Client) => client.wantsGoodbye && !client.suspension.isBlocked;
 
 export class Failover {
   /** Null on a node without `sentinel-port`. */
@@ -70,6 +76,9 @@ export class Failover {
     await Promise.all([resigned, sendsAway && this.switchMaster.publish([cluster.self], () => referral.beginStop())]);
     if (!sendsAway) return false;
     await cluster.sleep(SERVE_MS);
+    const until = server.clock.monotonic() + EXTRA_SERVE_MS;
+    while (server.clock.monotonic() < until && [...server.clients.values()].some(isAboutToMove))
+      await cluster.sleep(POLL_MS);
     return true;
   }
 

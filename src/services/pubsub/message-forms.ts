@@ -35,6 +35,11 @@ export class Message {
   }
 }
 
+/** Returns the push that names the next message. It has the form of RESP3 for all clients. */
+export function idPush(node: string, number: number): Buffer {
+  return new Message(['id', `${node.slice(0, 8)}-${number}`]).for({ resp: 3 });
+}
+
 export function writeMessage(w: ByteWriter, kind: number, channel: string, message: string): void {
   w.u8(kind);
   w.str(channel);

@@ -11,6 +11,9 @@
  * All messages of a connection are sent from the node that it is connected to, wherever its commands have run
  * (`server/forwarding/sender.ts`), so they arrive in order. Messages of commands that wrote the same key are ordered at
  * the receiving node (`message-order.ts`). As in Redis, a message is delivered at most once and is not stored.
+ *
+ * A message's *id* is the node that has published it, and its number there. A subscriber that moves to another node
+ * listens at both for a moment, and recognizes the second copy of a message by that id (`CLIENT CAPA message-ids`).
  */
 
 import { ByteReader, ByteWriter, writeList } from '../../base/bytes.ts';
@@ -40,7 +43,7 @@ import { WINDOW_BYTES } from '../../sites/feed-sender.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { Announcer } from './announcer.ts';
 import { DeliveryAcks } from './delivery-acks.ts';
-import { Message, writeMessage } from './message-forms.ts';
+import { idPush, Message, writeMessage } from './message-forms.ts';
 import { MessageOrder, publisherName, THIS_NODE } from './message-order.ts';
 import { ProgramWrites, type ProgramWritesDeps } from './program-writes.ts';
 import { type Counts, RemoteSubscribers } from './remote-subscribers.ts';
@@ -59,6 +62,14 @@ export const END = 4;
 export type Mark = typeof BEGIN | typeof END;
 /** In place of a connection's id, for what a node publishes itself. */
 export const NO_CONNECTION = 0;
+
+/** In place of a message's number, for a message that only this node delivers, or that a node of 0.9.0 has sent. */
+const NO_NUMBER = 0;
+/**
+ * A process numbers its messages from its start time in ms, multiplied by this factor. No node publishes that many
+ * messages in each ms, so the numbers rise across restarts.
+ */
+const NUMBERS_PER_MS = 1000;
 
 /** A peer that does not confirm a subscription within this time is not waited for, in ms. */
 const CONFIRM_MS = 1000;
@@ -88,6 +99,9 @@ const wordFor = (kind: Kind) => (kind === SHARD ? 'smessage' : 'message');
 export interface ChannelsDeps extends ProgramWritesDeps {
   cluster: ClusterView | null;
   sites: SiteLinks | null;
+  nodeId: string;
+  /** The wall-clock time at which the server started, in ms. */
+  startedMs: number;
   config: Config;
   memory: ConnectionMemory;
   log: Log;
@@ -105,6 +119,8 @@ export class Channels {
   readonly deliveryAcks: DeliveryAcks | null;
   /** The number of this node's clients that have a subscription. */
   clientCount = 0;
+  /** The number of the latest message that this node has published. */
+  private lastNumber: number;
   private readonly order = new MessageOrder();
   private readonly localSubscribers = KINDS.map(() => new Map<string, Subscribers>());
   /** The subscribers at `sentinel-port`. They hear no published message, and no other node knows of them. */
@@ -125,6 +141,7 @@ export class Channels {
     const { cluster, sites } = deps;
     this.deps = deps;
     this.cluster = cluster;
+    this.lastNumber = Math.floor(deps.startedMs) * NUMBERS_PER_MS;
     this.remote = new RemoteSubscribers((kind, name) => this.localSubscribers[kind].has(name), deps.memory);
     this.programWrites = new ProgramWrites(this, deps);
     this.announcer = cluster && new Announcer(cluster, this.order, () => this.commandTime);
@@ -230,8 +247,9 @@ export class Channels {
   /** @param skipsOwn true if the publishing connection has got its copies already (`copiesFor`) */
   publish(kind: Kind | Mark, channel: string, message: string, connection = NO_CONNECTION, skipsOwn = false): void {
     const isMarker = kind === BEGIN || kind === END;
+    const number = isMarker ? NO_NUMBER : ++this.lastNumber;
     if (!isMarker || message.includes(this.cluster!.self))
-      this.receive(THIS_NODE, connection, kind, channel, message, skipsOwn);
+      this.receive(THIS_NODE, connection, kind, channel, message, number, skipsOwn);
     const acks = isMarker || connection === NO_CONNECTION ? null : this.deliveryAcks;
     if (this.order.isHolding && this.order.holds(publisherName(THIS_NODE, connection))) acks?.expect(null, connection);
     let w: ByteWriter | null = null;
@@ -246,6 +264,7 @@ export class Channels {
         w.reset();
         writeMessage(w, kind, channel, isMarker ? '' : message);
         w.varint(connection);
+        w.varint(number);
       }
       peer.link.send(PUBLISHED, w.buf, 0, w.pos);
       if (!isOtherSite) acks?.expect(peer, connection);
@@ -255,7 +274,7 @@ export class Channels {
 
   /** Publishes a message to the subscribers of this node only. */
   publishLocally(channel: string, message: string): void {
-    this.receive(THIS_NODE, NO_CONNECTION, CHANNEL, channel, message);
+    this.receive(THIS_NODE, NO_CONNECTION, CHANNEL, channel, message, NO_NUMBER);
   }
 
   /**
@@ -268,16 +287,17 @@ export class Channels {
     kind: Kind | Mark,
     channel: string,
     message: string,
+    number: number,
     skipsOwn = false,
   ): void {
     const { order } = this;
     const except = skipsOwn ? connection : NO_CONNECTION;
     if (kind === BEGIN) order.begin(publisherName(node, connection), channel, this.commandTime);
     else if (kind === END) order.inTurn(publisherName(node, connection), 0, () => order.end(channel));
-    else if (!order.isHolding) this.deliver(kind, channel, message, except);
+    else if (!order.isHolding) this.deliver(kind, channel, message, except, node, number);
     else
       order.inTurn(publisherName(node, connection), channel.length + message.length, () =>
-        this.deliver(kind, channel, message, except),
+        this.deliver(kind, channel, message, except, node, number),
       );
   }
 
@@ -303,12 +323,13 @@ export class Channels {
   }
 
   /** @param except the id of a connection that does not get the message */
-  private deliver(kind: Kind, channel: string, message: string, except: number): void {
+  private deliver(kind: Kind, channel: string, message: string, except: number, node: string, number: number): void {
     const clients = this.localSubscribers[kind].get(channel);
-    if (clients !== undefined) this.give(clients, kind, [wordFor(kind), channel, message], except);
+    if (clients !== undefined) this.give(clients, kind, [wordFor(kind), channel, message], except, node, number);
     if (kind === SHARD) return;
     for (const [pattern, clients] of this.localSubscribers[PATTERN]) {
-      if (globMatch(pattern, channel)) this.give(clients, PATTERN, ['pmessage', pattern, channel, message], except);
+      if (globMatch(pattern, channel))
+        this.give(clients, PATTERN, ['pmessage', pattern, channel, message], except, node, number);
     }
   }
 
@@ -332,16 +353,28 @@ export class Channels {
     }
   }
 
-  private give(clients: Subscribers, kind: Kind, words: string[], except = NO_CONNECTION): void {
+  private give(
+    clients: Subscribers,
+    kind: Kind,
+    words: string[],
+    except = NO_CONNECTION,
+    node = THIS_NODE,
+    number = NO_NUMBER,
+  ): void {
     const message = new Message(words);
-    const { close, config, give, log, now } = this.deps;
+    let id: Buffer | undefined;
+    const { close, config, give, log, nodeId, now } = this.deps;
     for (const client of eachOf(clients)) {
       if (client.id === except || (kind === SHARD && words[1] === PROGRAM_WRITES && !client.isTool)) continue;
       if (isTooSlow(client, config, now())) {
         const bytes = client.unsentBytes;
         log.warn({ client: client.id, bytes }, 'closing a subscriber that reached client-output-buffer-limit');
         close(client);
-      } else give(client, message.for(client));
+        continue;
+      }
+      if (client.wantsMessageIds && number !== NO_NUMBER)
+        give(client, (id ??= idPush(node === THIS_NODE ? nodeId : node, number)));
+      give(client, message.for(client));
     }
   }
 
@@ -431,7 +464,8 @@ export class Channels {
     if (kind > END) return;
     const channel = r.str();
     const message = r.str();
-    this.receive(peer.id, r.varint(), kind, channel, message);
+    const connection = r.varint();
+    this.receive(peer.id, connection, kind, channel, message, r.done ? NO_NUMBER : r.varint());
   }
 
   /** Publishes a message that a command of a local connection produced while it ran on another node. */

@@ -11,7 +11,7 @@ import { type Connection, NOBODY } from '../../ports/transport.ts';
 import { CLIENT_PORT, type ClusterOptions, type Machine, SimCluster } from '../cluster.ts';
 import { type Limits, withLimits } from '../faults/limits.ts';
 import { SeededRandom } from '../world/random.ts';
-import { ErrorReply, RespReader } from '../world/resp-reader.ts';
+import { ErrorReply, Push, RespReader } from '../world/resp-reader.ts';
 import { closeWithFin, SimTransport } from '../world/transport.ts';
 
 /** A command that was sent this many ms ago has run, or has begun to wait. */
@@ -36,6 +36,7 @@ class Stage extends SimCluster {
   unrecorded = 0;
   /** For each reply that has arrived, true if it is an error. */
   readonly errors: boolean[] = [];
+  gotGoodbye = false;
 
   get first(): Machine {
     return this.machines[0];
@@ -69,6 +70,7 @@ class Stage extends SimCluster {
       onData: (buf, start, end) => {
         for (const reply of reader.read(buf.latin1Slice(start, end)))
           if (this.clientId === '') this.clientId = String(reply);
+          else if (reply instanceof Push) this.gotGoodbye = reply.items[0] === 'goodbye';
           else if (this.unrecorded > 0) this.unrecorded--;
           else this.errors.push(reply instanceof ErrorReply);
       },
@@ -228,6 +230,8 @@ export interface Cell {
   end: EndName;
   nodes: number;
   seed: number;
+  /** True if the client sends `CLIENT CAPA goodbye` first. */
+  asksForGoodbye?: boolean;
   print?: ClusterOptions['print'];
 }
 
@@ -246,7 +250,7 @@ export function cellsOf(seed: number): Cell[] {
  * - `e` is the reply to the end itself.
  * - A capital letter is an error reply.
  */
-export async function playCell({ wait: waitName, end: endName, ...options }: Cell) {
+export async function playCell({ wait: waitName, end: endName, asksForGoodbye, ...options }: Cell) {
   const [wait, end]: [Wait, End] = [WAITS[waitName], ENDS[endName]];
   const settings = [['client-query-buffer-limit', String(QUERY_BUFFER_BYTES)]];
   const s = new Stage({ ...options, settings, partitions: 4, hasDigest: true, scriptsTakeTime: true });
@@ -258,6 +262,11 @@ export async function playCell({ wait: waitName, end: endName, ...options }: Cel
     s.first.transport!.splitShare = 0;
     s.useKeysOf(s.machines[wait.isElsewhere ? 1 : 0]);
     await s.connect(options.seed);
+    if (asksForGoodbye) {
+      s.unrecorded = 1;
+      s.send(['CLIENT', 'CAPA', 'goodbye']);
+      await s.time.sleep(STEP_MS);
+    }
     const commands = wait.commands?.(s) ?? [increment(s)];
     const release = await wait.begin?.(s);
     s.send(['PING']);
@@ -282,7 +291,7 @@ export async function playCell({ wait: waitName, end: endName, ...options }: Cel
     result = `${await whatHasRun(s, wait, commands)}:${repliesOf(s.errors, commands.length)}`;
   };
   await withLimits(wait.limits ?? {}, () => s.play(story));
-  return { result, digest: s.trace.digest()! };
+  return { result, gotGoodbye: s.gotGoodbye, digest: s.trace.digest()! };
 }
 
 function assertNothingRemains(s: Stage): void {
