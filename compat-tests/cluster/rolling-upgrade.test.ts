@@ -16,6 +16,7 @@ import { freshDirectory, removeDirectory } from '../harness/directories.ts';
 import type { ProcessNode } from '../harness/node.ts';
 import { needs } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
+import { RawConnection } from '../harness/raw-connection.ts';
 import { atEnd } from '../harness/scope.ts';
 import { GRAMME, startNodes } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
@@ -50,6 +51,60 @@ async function buildOldServer(t: TestContext): Promise<string> {
   return path.join(directory, 'bin/gramme-server');
 }
 
+/** Checks that messages cross between the releases in both directions. Only those between new nodes have an id. */
+async function checkMessages(nodes: readonly ProcessNode[], newCount: number): Promise<void> {
+  const subscribers = await Promise.all(nodes.map(({ host, port }) => RawConnection.connect(host, port)));
+  for (const subscriber of subscribers)
+    for (const line of ['HELLO 3', 'CLIENT CAPA message-ids', 'SUBSCRIBE news']) await subscriber.send(line.split(' '));
+  const script =
+    "redis.call('SET', KEYS[1], 1) redis.call('DEL', KEYS[1]) return redis.call('PUBLISH', 'news', 'text')";
+  for (const [from, node] of nodes.entries())
+    for (const words of [
+      ['PUBLISH', 'news', 'text'],
+      ...KEYS.slice(0, 6).map((key) => ['EVAL', script, '1', `published:${key}`]),
+    ]) {
+      for (const { pushes } of subscribers) pushes.length = 0;
+      assert.equal(await node.call(words[0], ...words.slice(1)), nodes.length);
+      const ids = new Set<string>();
+      for (const [to, subscriber] of subscribers.entries()) {
+        const { pushes } = subscriber;
+        await subscriber.until(() => pushes.some((push) => push.includes('text')));
+        assert.equal(pushes.pop(), '>3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$4\r\ntext\r\n');
+        assert.equal(pushes.length, Number(from < newCount && to < newCount));
+        for (const push of pushes) ids.add(push);
+      }
+      assert.equal(ids.size, Number(from < newCount));
+    }
+  await Promise.all(subscribers.map((subscriber) => subscriber.close()));
+}
+
+/** Checks that `DSET KEEPTTL` works or changes nothing, and that a pipeline of a client with a large id keeps its order. */
+async function checkWrites(nodes: readonly ProcessNode[]): Promise<void> {
+  assert.ok(Number(await nodes[0].call('CLIENT', 'ID')) > 2 ** 32);
+  const outcomes = new Set<string>();
+  for (const node of nodes) {
+    const client = await node.connect();
+    for (const key of KEYS.slice(0, 20)) {
+      const replies = await client
+        .pipeline()
+        .set(key, 'old', 'PXAT', 4e12)
+        .call('DSET', key, 'new', 'KEEPTTL', 'W', 2)
+        .get(key)
+        .pexpiretime(key)
+        .del(key)
+        .exec();
+      const [, [error], [, value], [, deadline]] = replies!;
+      assert.deepEqual(
+        [error?.message, value, deadline],
+        error ? ['ERR syntax error', 'old', 4e12] : [undefined, 'new', 4e12],
+      );
+      outcomes.add(String(value));
+    }
+    client.disconnect();
+  }
+  assert.equal(outcomes.size, 2);
+}
+
 longTest('nodes are upgraded one by one', { skip }, async (t) => {
   const command = [process.execPath, ...NODE_FLAGS, await buildOldServer(t)];
   const cluster = await startNodes(t, { count: 3, mode: 'process', command });
@@ -69,6 +124,8 @@ longTest('nodes are upgraded one by one', { skip }, async (t) => {
   };
 
   await upgrade(cluster.node(0));
+  await checkMessages(cluster.nodes, 1);
+  await checkWrites(cluster.nodes);
   // `CLIENT GETNAME` makes a transaction run on its client's node, whichever node has made the key's version token.
   for (const node of cluster.nodes)
     for (const key of KEYS.slice(0, 10)) {
@@ -91,6 +148,7 @@ longTest('nodes are upgraded one by one', { skip }, async (t) => {
   }
   const kept = await load(2, 'return 2');
   await upgrade(cluster.node(1));
+  await checkMessages(cluster.nodes, 2);
   await upgrade(cluster.node(2));
   assert.deepEqual(await cluster.callAll('EVALSHA', kept, 0), [2, 2, 2]);
   await allCount(KEYS.length);
