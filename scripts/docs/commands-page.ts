@@ -92,7 +92,7 @@ export function commandsPage(): string {
     ),
     'Gramme also has these additions from Valkey:',
     list([
-      'The commands `DELIFEQ`, `SCRIPT SHOW` and `CLIENT CAPA`. The last has no effect.',
+      'The commands `DELIFEQ`, `SCRIPT SHOW` and `CLIENT CAPA`. The last accepts any word, and two have an effect until `RESET`. With `goodbye`, a node that stops or is cut off sends the push `goodbye` before it closes the connection, if it is certain that no command without a reply has run. `CLIENT REPLY OFF` and `SKIP` end that. With `message-ids`, each Pub/Sub message follows a push of `id` and a name that is the same at all nodes. Sentinel messages, and keyspace events under `notify-keyspace-scope node`, have no id. Both pushes begin with `>` in RESP2 too.',
       'The options `NX` and `XX` of `HSETEX`, and `NOSCORES` of `ZSCAN`.',
       'The further filters of `CLIENT LIST` and `CLIENT KILL`.',
       'The name `server` for the table `redis` in scripts.',
