@@ -78,7 +78,7 @@ async function checkMessages(nodes: readonly ProcessNode[], newCount: number): P
   await Promise.all(subscribers.map((subscriber) => subscriber.close()));
 }
 
-/** Checks that `DSET KEEPTTL` works or changes nothing, and that a pipeline of a client with a large id keeps its order. */
+/** Checks that `DSET KEEPTTL` works or changes nothing, and that a client with a large id keeps its order. */
 async function checkWrites(nodes: readonly ProcessNode[]): Promise<void> {
   assert.ok(Number(await nodes[0].call('CLIENT', 'ID')) > 2 ** 32);
   const outcomes = new Set<string>();

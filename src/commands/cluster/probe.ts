@@ -1,6 +1,6 @@
 /**
  * Implements `DYNAMO PROBE`, which the package's client sends to a few nodes several times a second (`connect/host`). The
- * reply is also the notice of a clean stop, since a stopping node keeps serving for a while (`server/failover/failover`).
+ * reply is also the notice of a clean stop, since a stopping node serves for a few more seconds at most.
  */
 import { reachesMajority } from '../../services/failover/standing.ts';
 import { whyNotWritable } from '../../services/writability.ts';

@@ -1,10 +1,11 @@
 /**
  * Issues the ids of client connections. A server without a cluster counts from 1, as Redis does.
  *
- * In a cluster a client can move to another node, and still use an old id in `CLIENT KILL` or `CLIENT UNBLOCK`. So an id
- * must name no other client, at any node or after a restart. Like a Snowflake id, it is made from the time and the node.
- * Each ms has `MAX_MEMBERS` ids, and the members take turns in them by their position in the layout. A node can't issue
- * its share fast enough to get ahead of its clock, so its ids also rise across restarts, and nothing has to be stored.
+ * In a cluster a client can move to another node, and still use an old id in `CLIENT KILL` or `CLIENT UNBLOCK`. So an
+ * id must name no other client, at any node or after a restart. Like a Snowflake id, it is made from the time and the
+ * node. Each ms has `MAX_MEMBERS` ids, and the members take turns in them by their position in the layout. Even among
+ * 100 members, a node gets ahead of its clock only with more than 40,000 new connections a second. So its ids also rise
+ * across restarts, unless its clock is set back, and nothing has to be stored.
  *
  * Two nodes can have the same position while they disagree about the layout, or before they have joined. An id then
  * repeats only if both accept a connection in the same ms of their clocks.

@@ -1,6 +1,7 @@
 // @isolation simulated
 /** `DSET ... KEEPTTL` gives its version the deadline that the key has, wherever the command runs. */
 import assert from 'node:assert/strict';
+import { Argv } from '../../../resp/argv.ts';
 import type { Machine } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
 import { GroupScene } from '../../scenes/group-scene.ts';
@@ -38,7 +39,13 @@ async function checkKey(s: GroupScene, at: Machine, key: string): Promise<unknow
 
 test('DSET KEEPTTL keeps the deadline of a key', () => {
   const s = new GroupScene(1, { settings: [] });
-  return s.play(async () => void (await checkKey(s, s.machines[0], 'k')));
+  return s.play(async () => {
+    await checkKey(s, s.machines[0], 'k');
+    // Only with the option must the command run again if a replica has newer state.
+    const dset = s.machines[0].server!.dispatch.table.command('dset')!;
+    const restsOnState = (line: string) => dset.restsOnState(Argv.from(line.split(' ')));
+    assert.deepEqual(['DSET k v W 2 KEEPTTL', 'DSET k KEEPTTL W 2'].map(restsOnState), [true, false]);
+  });
 });
 
 for (const nodes of [1, 3, 5])
