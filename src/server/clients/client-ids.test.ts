@@ -1,7 +1,7 @@
-// @isolation simulated
+// @isolation simulated @quick
 /** Client ids differ among the nodes of a cluster, and rise on each node whatever its clock does. */
 import assert from 'node:assert/strict';
-import { test } from '../../sim/effort.ts';
+import { test } from 'node:test';
 import { ClientIds } from './client-ids.ts';
 
 const MEMBERS = ['0a', '1b', '2c'];
