@@ -23,6 +23,7 @@ import { type LocalOptions, local } from './local.ts';
 import { type ExportOptions, exportTo } from './migrate/export.ts';
 import { type ImportOptions, importFrom } from './migrate/import.ts';
 import { emptyProgram, runProgram } from './program.ts';
+import { addProxyCommand } from './proxy/command.ts';
 import { addBackupCommands } from './recover/backup.ts';
 import { type RecoverOptions, recover } from './recover/recover.ts';
 import { type TopCommandOptions, top } from './top/command.ts';
@@ -87,6 +88,7 @@ export async function main(argv: string[]): Promise<number> {
     .option('--open', 'open it in your browser')
     .action((_, options: ConsoleOptions) => openConsole(options));
   addPingCommand(program);
+  addProxyCommand(program, numberFrom);
   onNode('explain', 'tell where a key lives and which node holds what of it')
     .argument('<key>')
     .action((key: string, target: Target) => explain(key, target));

@@ -1,0 +1,72 @@
+/** Follows the node that the proxy's clients use. As a watcher, it also keeps the probes running while no client exists. */
+import { formatAddress } from '../../base/address.ts';
+import type { Party } from '../../connect/core/choice.ts';
+import type { MoveReason } from '../../connect/core/front.ts';
+import type { Host } from '../../connect/core/host.ts';
+import type { Address, Ports } from '../../connect/core/ports.ts';
+import type { Findings, Watch, Watcher } from '../../connect/core/watch.ts';
+import { inspect } from './inspection.ts';
+import type { Log } from './log.ts';
+
+/** The probes may lack their rights for this many ms before the log says so. They may borrow a login meanwhile. */
+const RIGHTS_HINT_MS = 5000;
+const RIGHTS_HINT =
+  'the probes may not run DYNAMO PROBE, so the proxy misses stop notices and the lead. Set REDIS_USERNAME and REDIS_PASSWORD to a user who may';
+
+const REASONS: Record<MoveReason, string> = {
+  stopping: 'the node is stopping',
+  unwell: "the node is cut off or can't write",
+  better: 'the other node is preferred',
+  gone: 'the node has fallen silent',
+  broken: 'the connection has broken',
+};
+
+export const nameOf = ({ address }: Host) => formatAddress(address.host, address.port);
+
+export class Observer implements Watcher {
+  readonly moves: Record<MoveReason, number> = { stopping: 0, unwell: 0, better: 0, gone: 0, broken: 0 };
+  /** True if a node can take commands. */
+  hasNode = false;
+  /** The node that the log has named last. */
+  private host: Host | null = null;
+  private lacksRightsSince: number | null = null;
+  /** The login with which each host was inspected. */
+  private readonly inspected = new Map<Host, Watch['login']>();
+  private readonly watch: Watch;
+  private readonly party: Party;
+  private readonly ports: Ports;
+  private readonly log: Log;
+
+  constructor(watch: Watch, party: Party, ports: Ports, log: Log) {
+    this.watch = watch;
+    this.party = party;
+    this.ports = ports;
+    this.log = log;
+  }
+
+  review({ good }: Findings): void {
+    const { watch, ports, host, inspected } = this;
+    this.hasNode = good.length > 0;
+    if (host !== null && good.includes(host) && inspected.get(host) !== watch.login) {
+      inspected.set(host, watch.login);
+      inspect(host.address, ports, watch.login, this.log);
+    }
+    if (!watch.hosts.some(({ lacksRights }) => lacksRights)) this.lacksRightsSince = null;
+    else if (ports.now() - (this.lacksRightsSince ??= ports.now()) >= RIGHTS_HINT_MS) this.log.warnOnce(RIGHTS_HINT);
+  }
+
+  /** Logs a move when the first client has arrived at the party's new node. */
+  onLink(address: Address, reason: MoveReason | null): void {
+    const old = this.host;
+    const host = this.party.host ?? this.watch.hosts[0];
+    if (host === old || host.address !== address) return;
+    // A new client knows no reason, but those that are about to follow it do.
+    if (reason === null && old !== null && old.links > 0) return;
+    this.host = host;
+    if (old === null || reason === null) this.log.note(`the clients use ${nameOf(host)}`);
+    else {
+      this.moves[reason]++;
+      this.log.note(`the clients move from ${nameOf(old)} to ${nameOf(host)}, because ${REASONS[reason]}`);
+    }
+  }
+}

@@ -1,0 +1,197 @@
+/**
+ * The proxy, which is the second front of the client core (`connect/core`). It gives each accepted socket a circuit. All
+ * circuits form one party, so they use one node and move together.
+ */
+import type * as http from 'node:http';
+import net from 'node:net';
+import type { ConnectionOptions } from 'node:tls';
+import { isLoopback } from '../../base/address.ts';
+import { errorReply } from '../../connect/core/answers.ts';
+import { Party } from '../../connect/core/choice.ts';
+import { Circuit, GapError } from '../../connect/core/circuit.ts';
+import type { CircuitOptions, Front, MoveReason } from '../../connect/core/front.ts';
+import type { Address } from '../../connect/core/ports.ts';
+import { Upstream } from '../../connect/core/upstream.ts';
+import { NodePorts } from '../../connect/node-ports.ts';
+import { readCertificates, SHARED_USER } from './certificates.ts';
+import { Client, endSocket, type Limit, type Owner } from './client.ts';
+import { Clients } from './clients.ts';
+import { listenAtPath, listenAtPort } from './listening.ts';
+import { Log } from './log.ts';
+import { MASKS } from './masks.ts';
+import { metricsServer, type Readings } from './metrics.ts';
+import { nameOf, Observer } from './observer.ts';
+import type { Nodes, ProxyOptions } from './options.ts';
+
+/** How long connecting to a node may take, in ms. */
+const CONNECT_MS = 2000;
+/** TCP's keep-alive begins after this many ms, on both sides of the proxy. */
+const KEEP_ALIVE_MS = 60_000;
+/** A stop waits this many ms for outstanding replies, and then `ABORT_MS` for the errors of the rest to leave. */
+const STOP_MS = 5000;
+const ABORT_MS = 500;
+
+const TOO_MANY = errorReply('ERR max number of clients reached');
+const LIMITS: Record<Limit, string> = {
+  output: 'its unread output exceeds --max-output-bytes',
+  stranger: 'it has not logged in, and does not read its replies',
+  memory: 'it is the largest client, and all together exceed --max-memory-bytes',
+};
+
+export class ProxyServer implements Owner {
+  readonly maxOutputBytes: number;
+  private doubts = 0;
+  private isStopping = false;
+  private readonly dropped = { clients: 0, output: 0, stranger: 0, memory: 0, gap: 0, node: 0 };
+  private readonly listeners: net.Server[] = [];
+  private pages: http.Server | null = null;
+  /** `NodePorts` reads this object for each new socket. */
+  private readonly dial: { tls?: ConnectionOptions; connectTimeout: number; keepAlive: number };
+  private readonly log = new Log();
+  private readonly party = new Party(true);
+  private readonly ports: NodePorts;
+  private readonly upstream: Upstream;
+  private readonly observer: Observer;
+  private readonly clients: Clients;
+  private readonly circuitOptions: Record<'local' | 'remote', CircuitOptions>;
+  private readonly options: ProxyOptions;
+
+  constructor({ addresses, login, isSecure }: Nodes, options: ProxyOptions) {
+    this.options = options;
+    this.maxOutputBytes = options.maxOutputBytes;
+    const tls = isSecure ? readCertificates(options) : undefined;
+    this.dial = { tls, connectTimeout: CONNECT_MS, keepAlive: KEEP_ALIVE_MS };
+    this.ports = new NodePorts(this.dial);
+    this.upstream = new Upstream(addresses, this.ports, login);
+    this.observer = new Observer(this.upstream.watch, this.party, this.ports, this.log);
+    this.clients = new Clients(options.maxMemoryBytes);
+    const common: CircuitOptions = {
+      patienceMs: options.waitMs,
+      silenceMs: options.silenceMs,
+      resends: true,
+      afterGap: options.resubscribe ? 'resubscribe' : 'close',
+      maxRequestBytes: options.maxRequestBytes,
+      maxPendingBytes: options.maxPendingBytes,
+      masks: MASKS,
+    };
+    this.circuitOptions = { local: { ...common, guard: 'local' }, remote: { ...common, guard: 'remote' } };
+  }
+
+  async start(): Promise<void> {
+    const { bind, port, unixsocket, metricsPort, metricsBind = bind, cert } = this.options;
+    const { log, upstream } = this;
+    if (cert !== undefined) log.warn(SHARED_USER);
+    upstream.watch.join(this.observer);
+    const places = [await listenAtPort(this.listener(guardOf), bind, port)];
+    if (unixsocket !== undefined) {
+      const listener = this.listener(() => 'local');
+      places.push(await listenAtPath(listener, unixsocket));
+    }
+    if (metricsPort !== undefined) {
+      this.pages = metricsServer(() => this.readings());
+      log.note(`metrics are at http://${await listenAtPort(this.pages, metricsBind, metricsPort)}/metrics`);
+    }
+    const onError = (error: Error) => log.warnRarely('accept', `a connection was not accepted: ${error.message}`);
+    for (const server of [...this.listeners, this.pages]) server?.on('error', onError);
+    log.note(`ready at ${places.join(' and ')}, for ${upstream.watch.hosts.map(nameOf).sort().join(' ')}`);
+  }
+
+  private listener(guard: typeof guardOf): net.Server {
+    const server = net.createServer(
+      { noDelay: true, allowHalfOpen: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS },
+      (socket) => this.accept(socket, this.circuitOptions[guard(socket)]),
+    );
+    this.listeners.push(server);
+    return server;
+  }
+
+  private accept(socket: net.Socket, options: CircuitOptions): void {
+    const { all } = this.clients;
+    if (all.size < this.options.maxClients) {
+      all.add(
+        new Client(socket, this, (front: Front) => new Circuit(this.upstream, this.party, this.ports, front, options)),
+      );
+      return;
+    }
+    this.dropped.clients++;
+    this.log.warnRarely('clients', 'a client was refused, because --max-clients is reached');
+    socket.on('error', () => {}).write(TOO_MANY);
+    endSocket(socket);
+  }
+
+  /** Reads the certificates again. They apply to all later sockets. */
+  reload(): void {
+    if (this.dial.tls === undefined) return;
+    try {
+      this.dial.tls = readCertificates(this.options);
+      this.log.note('the certificates were reloaded');
+    } catch (error) {
+      this.log.warn(`the old certificates stay in use, because ${(error as Error).message}`);
+    }
+  }
+
+  /** Stops accepting, and resolves when the requests that have arrived have their replies. */
+  async stop(): Promise<void> {
+    const { clients } = this;
+    this.isStopping = true;
+    for (const listener of this.listeners) listener.close();
+    for (const client of clients.all) client.finish();
+    await clients.emptied(STOP_MS);
+    for (const client of clients.all) client.abort();
+    await clients.emptied(ABORT_MS);
+    for (const client of clients.all) client.destroy();
+    this.upstream.watch.leave(this.observer);
+    this.pages?.close().closeAllConnections();
+  }
+
+  private readings(): Readings {
+    const { clients, observer } = this;
+    return {
+      ready: Number(observer.hasNode && !this.isStopping),
+      clients: clients.all.size,
+      buffer_bytes: clients.bytes,
+      node_links: ['node', Object.fromEntries(this.upstream.watch.hosts.map((host) => [nameOf(host), host.links]))],
+      moves_total: ['reason', observer.moves],
+      in_doubt_total: this.doubts,
+      dropped_clients_total: ['reason', this.dropped],
+    };
+  }
+
+  // ------------------------------------------------------------------ for the clients
+
+  onGrowth(bytes: number): void {
+    this.clients.grow(bytes);
+  }
+
+  onLink(address: Address, reason: MoveReason | null): void {
+    this.observer.onLink(address, reason);
+  }
+
+  onDoubts(count: number): void {
+    this.doubts += count;
+  }
+
+  onFailure(error: Error): void {
+    const reason = error instanceof GapError ? 'gap' : 'node';
+    this.dropped[reason]++;
+    this.log.warnRarely(reason, `a client was closed: ${error.message}`);
+  }
+
+  onWarning(error: Error): void {
+    this.log.warnRarely('rights', `a client has lost a subscription or its tracking: ${error.message}`);
+  }
+
+  onLimit(client: Client, limit: Limit): void {
+    this.dropped[limit]++;
+    this.log.warnRarely(limit, `a client at ${client.peer} was closed, because ${LIMITS[limit]}`);
+  }
+
+  onGone(client: Client): void {
+    this.clients.remove(client);
+  }
+}
+
+/** A listener at `::` sees the address of an IPv4 peer behind a prefix. */
+function guardOf({ remoteAddress = '' }: net.Socket): 'local' | 'remote' {
+  return net.isIP(remoteAddress) !== 0 && isLoopback(remoteAddress.replace(/^::ffff:/, '')) ? 'local' : 'remote';
+}
