@@ -1,5 +1,5 @@
 /** All clients of the proxy, and the limit on the memory that they hold together. */
-import type { Client } from './client.ts';
+import type { Client } from './client-front.ts';
 
 /** All clients are counted anew this often, in ms, because a reply that is not yet whole grows without any notice. */
 const RECOUNT_MS = 50;

@@ -14,7 +14,7 @@ import type { Address } from '../../connect/core/ports.ts';
 import { Upstream } from '../../connect/core/upstream.ts';
 import { NodePorts } from '../../connect/node-ports.ts';
 import { readCertificates, SHARED_USER } from './certificates.ts';
-import { Client, endSocket, type Limit, type Owner } from './client.ts';
+import { Client, endSocket, type Limit, type Owner } from './client-front.ts';
 import { Clients } from './clients.ts';
 import { listenAtPath, listenAtPort } from './listening.ts';
 import { Log } from './log.ts';
