@@ -77,6 +77,16 @@ test('the certificates pass the strict checks of OpenSSL', { skip: needs('openss
       execFileSync('openssl', ['verify', '-x509_strict', '-purpose', purpose, '-CAfile', 'ca.crt', file], { cwd: out });
 });
 
+test("the proxy's unit finds the nodes and the application's login in its environment", async (t) => {
+  const { said, read, variable } = await cluster(t, THREE);
+  const lines = ['REDIS_HOSTS', 'REDIS_USERNAME', 'REDIS_PASSWORD'].map(
+    (name) => `${name}=${variable('app.env', name)}\n`,
+  );
+  assert.equal(read('proxy.env'), lines.join(''));
+  assert.match(read('gramme-proxy.service'), /^EnvironmentFile=\/etc\/gramme-proxy\/proxy\.env$/m);
+  assert.ok(said.includes('install -m 600 proxy.env /etc/gramme-proxy/'));
+});
+
 test('secrets are private and not printed, and the nodes get only hashes of the passwords', async (t) => {
   const { out, said, read, configOf, variable } = await cluster(t, THREE);
   const passwords = [new URL(variable('ops.env', 'GRAMME_URL')).password, variable('app.env', 'REDIS_PASSWORD')];

@@ -8,6 +8,7 @@ export const PLACES: Record<string, RegExp> = {
   'package.json': /^ {2}"version": "/,
   'package-lock.json': /"name": "gramme",\s+"version": "/,
   'src/base/version.ts': /\bVERSION = '/,
+  'conf/kubernetes-proxy.yaml': AFTER_THE_NAME,
   'conf/kubernetes.yaml': AFTER_THE_NAME,
   'docs/EMBEDDING.md': AFTER_THE_NAME,
   'docs/INSTALLING.md': AFTER_THE_NAME,

@@ -15,8 +15,9 @@ import { type Host, readHost } from './hosts.ts';
 import { appEnv, CLIENT_PROGRAM, opsEnv } from './logins.ts';
 import { MODES, type NewFile } from './new-files.ts';
 import { GROWN_FILE, grownText, type Secrets } from './node-config.ts';
+import { PROXY_ENV, PROXY_UNIT, proxyEnv } from './proxy-files.ts';
 
-const TOP_FILES = ['ca.crt', 'ca.key', 'ops.env', 'app.env', 'client.mjs'];
+const TOP_FILES = ['ca.crt', 'ca.key', 'ops.env', 'app.env', 'client.mjs', PROXY_ENV, PROXY_UNIT];
 
 /** The configuration of an existing node. */
 export interface Model {
@@ -67,6 +68,8 @@ export class ClusterFolder {
     const file = (name: string, content: string, mode: number) => ({ path: this.pathOf(name), content, mode });
     return [
       file('.gitignore', '*\n', MODES.plain),
+      file(PROXY_ENV, proxyEnv(hosts, secrets.app), MODES.secret),
+      file(PROXY_UNIT, packaged(PROXY_UNIT), MODES.plain),
       file('ca.crt', authority.certificate, MODES.plain),
       file('ca.key', authority.key, MODES.secret),
       file('ops.env', opsEnv(hosts, secrets.ops, this.pathOf('ca.crt')), MODES.secret),

@@ -4,6 +4,7 @@ import type { Model } from './cluster-folder.ts';
 import type { Host } from './hosts.ts';
 import { shellWord } from './logins.ts';
 import { type Choices, MASTER_NAME, PORTS } from './node-config.ts';
+import { PROXY_STEPS } from './proxy-files.ts';
 
 export interface Report {
   readonly paragraphs: readonly string[];
@@ -102,6 +103,7 @@ Keep that folder private: it has the passwords, and the key of the certificate a
       ...(length > MAX_NODES_WITH_LEAD ? [NO_LEAD] : []),
       ...startSteps(written),
       `About ten seconds later, check the cluster, and try it as a program would:\n${commands(checks)}`,
+      ...(written.isLocal ? [] : [PROXY_STEPS]),
       expiryNote(written),
     ],
     warnings: length === 2 ? [TWO_NODES] : [],
