@@ -3,6 +3,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import type { Command } from 'commander';
 import { tool } from '../../scripts/docs/tool-page.ts';
+import { METRICS } from '../../src/cli/proxy/metrics.ts';
 import { Config, parseArguments, parseConfigText } from '../../src/config/config.ts';
 import { FOREIGN, RENAMED } from '../../src/config/ignored-directives.ts';
 import * as exported from '../../src/index.ts';
@@ -61,6 +62,7 @@ export async function declaredNames(): Promise<string[]> {
   const kinds = {
     directive: unlistedDirectives(),
     export: [...Object.keys(exported), ...exportedTypes()],
+    metric: Object.keys(METRICS).map((name) => `gramme_proxy_${name}`),
     package: Object.keys({ ...bin, ...exports }),
     program: [...toolNames(await tool(), 'gramme'), ...serverFlags().map((flag) => `gramme-server ${flag}`)],
   };
