@@ -31,7 +31,7 @@ longTest('bad flags are refused', async (t) => {
 });
 
 longTest('the pages follow the node, and a stop waits for the replies that are due', async (t) => {
-  const node = await startNode(t);
+  const node = await startNode(t, { mode: 'process' });
   const proxy = await startProxy(t, [node]);
   const isReady = (status: number) =>
     eventually(async () => assert.equal((await fetch(`${proxy.pages}/ready`)).status, status));
