@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs the node whose files lie beside this script, and starts it under systemd. `gramme init` writes those files.
-# Run it as root, on a machine that has the package: npm install --global ./gramme-*.tgz
+# Run it as root, on a machine that has the package: npm install --global ./gramme-[0-9]*.tgz
 # A later run installs the certificate again, and has the node load it. It keeps the configuration, the unit and the data,
 # and does not start a node that was stopped.
 set -eu
@@ -31,7 +31,7 @@ put() {
 
 # Prints the folder of a program that the service needs.
 folder_of() {
-  file=$(command -v "$1") || fail "$1 is not on root's PATH. Install Node.js, and run: npm install --global ./gramme-*.tgz"
+  file=$(command -v "$1") || fail "$1 is not on root's PATH. Install Node.js, and run: npm install --global ./gramme-[0-9]*.tgz"
   case $(readlink -f "$file") in
   /home/* | /root/* | /tmp/*) fail "a service can't use $file. Install Node.js and Gramme for all users, such as in /usr/local" ;;
   esac

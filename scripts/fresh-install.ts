@@ -1,5 +1,5 @@
 /**
- * Tests a fresh installation: the package is packed, installed into an empty project with a Node.js from conda-forge
+ * Tests a fresh installation: each package is packed, installed into an empty project with a Node.js from conda-forge
  * and without a compiler, and used as in docs/EMBEDDING.md. It needs `micromamba` on the PATH.
  *   npm run fresh-install                 on the newest Node.js
  *   npm run fresh-install -- 22 24        on these
@@ -11,6 +11,7 @@ import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { ROOT } from '../compat-tests/harness/project.ts';
+import { packClient } from './release/client-package.ts';
 import { Project, pack } from './release/installation.ts';
 
 const COMPILERS = /^(python|pypy|gcc|g\+\+|cc|c\+\+|c89|c99|clang|make|gmake|cmake|x86_64-|aarch64-)|^(node|npm|npx)$/;
@@ -49,13 +50,14 @@ function nodeOf(version: string): string {
 }
 
 const tarball = pack(work);
+const clientTarball = packClient(work);
 const system = programs();
 
 async function tryOn(version: string): Promise<void> {
   const bin = nodeOf(version);
   const project = new Project(path.join(work, `project-${version}`), `${bin}:${system}`);
   project.install(tarball);
-  await project.check();
+  await project.check(clientTarball);
 
   for (const effort of efforts)
     execFileSync(path.join(bin, 'node'), ['--import', 'tsx', '--test', '--test-concurrency=2', ...ENGINE_TESTS], {

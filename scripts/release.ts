@@ -9,6 +9,7 @@ import { isBuiltin } from 'node:module';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { ROOT } from '../compat-tests/harness/project.ts';
+import { packClient } from './release/client-package.ts';
 import { Project, pack } from './release/installation.ts';
 import { missingRuns } from './release/passed-runs.ts';
 import { CHANGELOG, PLACES, versionsIn, withRelease, withVersion } from './release/versions.ts';
@@ -43,8 +44,8 @@ function apply(edits: Map<string, string>): () => void {
   };
 }
 
-/** Installs the tarball in an empty project, without compiling anything, and uses it there. */
-async function tryOut(tarball: string, folder: string): Promise<void> {
+/** Installs each tarball in an empty project, without compiling anything, and uses it there. */
+async function tryOut(tarball: string, clientTarball: string, folder: string): Promise<void> {
   const project = new Project(folder, process.env['PATH']!);
   project.install(tarball, '--ignore-scripts');
   if (!isBuiltin('node:sqlite')) {
@@ -53,7 +54,7 @@ async function tryOut(tarball: string, folder: string): Promise<void> {
     fs.rmSync(sqlite, { recursive: true, force: true });
     fs.symlinkSync(path.join(ROOT, 'node_modules', 'sqlite3'), sqlite);
   }
-  await project.check();
+  await project.check(clientTarball);
 }
 
 async function release(version: string): Promise<void> {
@@ -75,19 +76,19 @@ async function release(version: string): Promise<void> {
   });
   const prepared = state();
 
-  step('packing the tarball, and using it in an empty project');
+  step('packing the tarballs, and using each in an empty project');
   const tarball = pack(work);
-  await tryOut(tarball, path.join(work, 'project'));
+  const clientTarball = packClient(work);
+  await tryOut(tarball, clientTarball, path.join(work, 'project'));
   for (const script of TESTS) {
     step(`npm run ${script}`);
     execFileSync('npm', ['run', script], { stdio: 'inherit' });
   }
   if (state() !== prepared) throw new Error('the tree has changed during the checks');
 
-  fs.copyFileSync(tarball, path.basename(tarball));
-  step(
-    `${version} is prepared, and ${path.basename(tarball)} is the tarball that was checked. These files have changed:`,
-  );
+  const names = [tarball, clientTarball].map((file) => path.basename(file));
+  for (const name of names) fs.copyFileSync(path.join(work, name), name);
+  step(`${version} is prepared, and ${names.join(' and ')} are the checked tarballs. These files have changed:`);
   console.log(`${status()}\n\nTo finish:\n  git commit -am "Release ${version}"\n  git tag v${version}`);
 }
 

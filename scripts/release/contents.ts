@@ -1,7 +1,8 @@
-/** Checks which files the npm package holds. */
+/** Checks which files the npm packages hold. */
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { IOREDIS_RANGE, readManifest } from './manifest.ts';
 
 const NEEDED = [
   'bin/gramme',
@@ -21,11 +22,30 @@ const NEEDED = [
 ];
 const UNWANTED = /(^|\/)(sim|src|compat-tests|scripts|internals)\/|\.test\.|\.map$|(^|\/)\.env$/;
 
-/** Throws if the unpacked package lacks a file that users need, or has one that only contributors need. */
-export function assertContents(folder: string): void {
-  const files = fs
+const filesIn = (folder: string) =>
+  fs
     .readdirSync(folder, { recursive: true, encoding: 'utf8' })
     .filter((file) => !file.startsWith('node_modules') && fs.statSync(path.join(folder, file)).isFile());
+
+/** Throws unless the unpacked `gramme-client` has only the client, runs no script, and needs only ioredis. */
+export function assertClientContents(folder: string): void {
+  const built = ['cjs', 'd.cts', 'd.ts', 'js'].map((extension) => `dist/client.${extension}`);
+  assert.deepEqual(filesIn(folder).sort(), ['LICENSE', 'README.md', ...built, 'package.json']);
+  const manifest = JSON.parse(fs.readFileSync(path.join(folder, 'package.json'), 'utf8'));
+  const { version, engines } = readManifest();
+  assert.deepEqual(
+    Object.keys(manifest).filter((field) => /dependencies|scripts|^bin$/i.test(field)),
+    ['peerDependencies'],
+  );
+  assert.deepEqual(
+    [manifest.version, manifest.engines, manifest.peerDependencies],
+    [version, engines, { ioredis: IOREDIS_RANGE }],
+  );
+}
+
+/** Throws if the unpacked package lacks a file that users need, or has one that only contributors need. */
+export function assertContents(folder: string): void {
+  const files = filesIn(folder);
   const none = (found: string[], what: string) => assert.ok(found.length === 0, `${what}: ${found.join(', ')}`);
   none(
     NEEDED.filter((file) => !files.includes(file)),

@@ -1,21 +1,26 @@
 /**
  * Packs Gramme, installs the tarball into an empty project, and uses it there as in docs/EMBEDDING.md.
+ * `gramme-client` gets a second project, which has no server.
  * `fresh-install.ts` and `release.ts` differ only in the Node.js and the options with which they install it.
  */
 import assert from 'node:assert/strict';
-import { execFileSync, spawn } from 'node:child_process';
+import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { freePort } from '../../compat-tests/harness/ports.ts';
 import { ROOT } from '../../compat-tests/harness/project.ts';
-import { assertContents } from './contents.ts';
+import { assertClientContents, assertContents } from './contents.ts';
+import { IOREDIS_RANGE, OLDEST_IOREDIS, readManifest } from './manifest.ts';
 
 /** Builds and packs Gramme into a folder, and returns the path of the tarball. */
 export function pack(folder: string): string {
   const args = ['pack', '--silent', '--ignore-scripts=false', '--pack-destination', folder];
   return path.join(folder, execFileSync('npm', args, { cwd: ROOT, encoding: 'utf8' }).trim().split('\n').at(-1)!);
 }
+
+/** The program that `gramme init` writes, relative to the project. */
+const INIT_CLIENT = path.join('gramme-cluster', 'client.mjs');
 
 /** An npm project outside the clone. */
 export class Project {
@@ -26,10 +31,12 @@ export class Project {
   /**
    * @param folder must not exist yet
    * @param programs the project's PATH
+   * @param ioredis the version or range of ioredis that the project installs
    */
   constructor(
     readonly folder: string,
-    programs: string,
+    private readonly programs: string,
+    private readonly ioredis = IOREDIS_RANGE,
   ) {
     // npm sets variables about Gramme's own project for its scripts, which must not reach the npm of the new project.
     const inherited = Object.entries(process.env).filter(([name]) => !/^(npm_|NODE_TEST_CONTEXT)/.test(name));
@@ -48,15 +55,23 @@ export class Project {
   install(tarball: string, ...options: string[]): void {
     const started = Date.now();
     this.run('npm', 'init', '-y');
-    this.run('npm', 'install', '--no-audit', '--no-fund', ...options, tarball, 'ioredis');
+    this.run(
+      'npm',
+      'install',
+      '--no-audit',
+      '--no-fund',
+      ...options,
+      tarball,
+      `ioredis@${this.ioredis}`,
+      'typescript@5',
+    );
     console.log(`${this.name}: installed in ${Math.round((Date.now() - started) / 1000)} s`);
   }
 
-  /** Checks the installed files, both programs, and the module. */
-  async check(): Promise<void> {
+  /** Checks the installed files, both programs, and the module. Then tries `gramme-client` against this server. */
+  async check(clientTarball: string): Promise<void> {
     assertContents(path.join(this.folder, 'node_modules', 'gramme'));
-    const { version } = JSON.parse(fs.readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
-    assert.equal(this.run(this.program('gramme'), '--version'), version);
+    assert.equal(this.run(this.program('gramme'), '--version'), readManifest().version);
     await this.checkServer();
     console.log(`${this.name}: the server has kept what was written`);
     this.checkExample();
@@ -64,8 +79,10 @@ export class Project {
     this.run(this.program('gramme'), 'init', 'a.example.org', 'b.example.org', 'c.example.org');
     assert.ok(fs.existsSync(path.join(this.folder, 'gramme-cluster', 'c.example.org', 'install.sh')));
     console.log(`${this.name}: gramme init has written a cluster's files`);
-    this.checkClient();
+    this.checkClient('gramme/client', "import { start } from 'gramme';");
     console.log(`${this.name}: the client works, with its types`);
+    this.checkClientPackage(clientTarball);
+    console.log(`${this.name}: gramme-client works on ioredis ${OLDEST_IOREDIS}, with its types`);
   }
 
   private program(name: string): string {
@@ -107,11 +124,25 @@ export class Project {
     assert.ok(fs.existsSync(path.join(this.folder, 'data', 'data.db')), 'the files are in ./data');
   }
 
-  /** Compiles a program with `connect` against the installed types, as an ES module and as CommonJS, and runs both. */
-  private checkClient(): void {
+  /** Installs `gramme-client` with the oldest ioredis in a project beside this one, and uses it there. */
+  private checkClientPackage(tarball: string): void {
+    const project = new Project(`${this.folder}-client`, this.programs, OLDEST_IOREDIS);
+    project.install(tarball);
+    assertClientContents(path.join(project.folder, 'node_modules', 'gramme-client'));
+    fs.cpSync(path.join(this.folder, INIT_CLIENT), path.join(project.folder, INIT_CLIENT));
+    const server = path.join(this.folder, 'node_modules', 'gramme', 'dist', 'index.cjs');
+    project.checkClient('gramme-client', `import { start } from ${JSON.stringify(server)};`);
+  }
+
+  /**
+   * Compiles a program with `connect` against the installed types, as an ES module and as CommonJS, and runs both.
+   * @param entry the name under which the project imports the client
+   * @param importStart the statement with which the program imports `start`
+   */
+  private checkClient(entry: string, importStart: string): void {
     const program = `
-      import { start } from 'gramme';
-      import { connect } from 'gramme/client';
+      ${importStart}
+      import { connect } from '${entry}';
       import type { Redis } from 'ioredis';
       void start().then(async (server) => {
         const client = connect([server.url]);
@@ -126,9 +157,21 @@ export class Project {
       });`;
     const files = ['client.mts', 'client.cts'];
     for (const file of files) fs.writeFileSync(path.join(this.folder, file), program);
-    const types = ['--types', 'node', '--typeRoots', path.join(ROOT, 'node_modules', '@types')];
-    this.run(path.join(ROOT, 'node_modules', '.bin', 'tsc'), '--strict', '--module', 'nodenext', ...types, ...files);
+    const common = ['--strict', '--types', 'node', '--typeRoots', path.join(ROOT, 'node_modules', '@types')];
+    const tsc = path.join(ROOT, 'node_modules', '.bin', 'tsc');
+    this.run(tsc, ...common, '--module', 'nodenext', ...files);
     for (const file of ['client.mjs', 'client.cjs']) assert.equal(this.run('node', file), 'new 1 new');
+
+    const typesOnly = [...common, '--noEmit', '--skipLibCheck', '--target', 'es2022', 'app.ts'];
+    fs.writeFileSync(path.join(this.folder, 'app.ts'), program);
+    this.run(tsc, ...typesOnly, '--module', 'esnext', '--moduleResolution', 'bundler');
+    // With this setting, TypeScript 5 ignores the field `exports` of a package.
+    this.run(this.program('tsc'), ...typesOnly, '--module', 'commonjs');
+
+    // The program of `gramme init` looks at its variables only after it has loaded the client.
+    const env = { ...this.env, REDIS_HOSTS: '' };
+    const { stderr } = spawnSync('node', [INIT_CLIENT], { cwd: this.folder, env, encoding: 'utf8' });
+    assert.match(stderr, /^Error: REDIS_HOSTS is not set/m);
   }
 
   private checkExample(): void {

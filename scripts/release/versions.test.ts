@@ -9,23 +9,48 @@ import { CHANGELOG, PLACES, sectionsOf, versionsIn, withRelease, withVersion } f
 
 const read = (file: string) => fs.readFileSync(path.join(ROOT, file), 'utf8');
 
+/** Returns the text files in these folders, without the tests. */
+const textsBelow = (...folders: string[]) =>
+  folders
+    .flatMap((folder) =>
+      fs.readdirSync(path.join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map((file) => `${folder}/${file}`),
+    )
+    .filter((file) => !/\.(test\.ts|png)$/.test(file) && fs.statSync(path.join(ROOT, file)).isFile());
+
 test('all places hold the same version', () => {
   for (const file of Object.keys(PLACES))
     assert.deepEqual([file, ...new Set(versionsIn(file, read(file)))], [file, VERSION]);
 });
 
 test('a release leaves the old version nowhere', () => {
-  const below = (folder: string) =>
-    fs.readdirSync(path.join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map((file) => `${folder}/${file}`);
-  const files = ['README.md', 'Dockerfile', 'package.json', ...['bin', 'conf', 'docs', 'src'].flatMap(below)].filter(
-    (file) => !/\.(test\.ts|png)$/.test(file) && fs.statSync(path.join(ROOT, file)).isFile(),
-  );
+  const files = ['README.md', 'Dockerfile', 'package.json', ...textsBelow('bin', 'conf', 'docs', 'src')];
   // Prose and comments may name a release as history. The name of a tarball, an image or a package, a field `version`,
   // and a constant mean the current one.
-  const current = new RegExp(`(gramme[-:@]v?|version["']?: ?["']?|= ["'])${VERSION.replaceAll('.', '\\.')}\\b`, 'i');
+  const current = new RegExp(
+    `(gramme(-client)?[-:@]v?|version["']?: ?["']?|= ["'])${VERSION.replaceAll('.', '\\.')}\\b`,
+    'i',
+  );
   const afterRelease = (file: string) => (file in PLACES ? withVersion(file, read(file), '999.0.0') : read(file));
   assert.deepEqual(
     files.filter((file) => current.test(afterRelease(file))),
+    [],
+  );
+});
+
+test("each pattern for a tarball matches either the server's or the client's", () => {
+  const tarballs = [`gramme-${VERSION}.tgz`, `gramme-client-${VERSION}.tgz`];
+  const matches = (glob: string) => {
+    const pattern = new RegExp(`^${glob.replaceAll('.', '\\.').replaceAll('?', '.').replaceAll('*', '.*')}$`);
+    return tarballs.filter((name) => pattern.test(name));
+  };
+  assert.deepEqual(matches('gramme-*.tgz'), tarballs);
+  const folders = ['.ci', '.github', 'bin', 'conf', 'docs', 'scripts', 'src'];
+  const globs = ['README.md', 'CONTRIBUTING.md', 'Dockerfile', 'package.json', ...textsBelow(...folders)]
+    .flatMap((file) => (read(file).match(/(?<![\w.*?[\]-])[\w.*?[\]-]+\.tgz/g) ?? []).map((glob) => ({ file, glob })))
+    .filter(({ glob }) => /[*?[]/.test(glob));
+  assert.ok(globs.length > 0);
+  assert.deepEqual(
+    globs.filter(({ glob }) => matches(glob).length !== 1),
     [],
   );
 });

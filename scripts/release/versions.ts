@@ -1,7 +1,7 @@
 /** The places that hold Gramme's version, and the changelog's headings. These functions only transform text. */
 
 /** What stands before the version, as in the name of a tarball or an image. */
-const AFTER_THE_NAME = /\bgramme[-:]/;
+const AFTER_THE_NAME = /\bgramme(?:-client)?[-:]/;
 
 /** Each file that holds the current version, with a pattern for the text that stands before the version. */
 export const PLACES: Record<string, RegExp> = {

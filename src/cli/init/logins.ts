@@ -32,9 +32,11 @@ export function appEnv(hosts: readonly Host[], password: string, authority: stri
   });
 }
 
-export const CLIENT_PROGRAM = `// Writes a key and reads it. It needs the variables of app.env, and a project that has the package gramme.
+export const CLIENT_PROGRAM = `// Writes a key and reads it. It needs the variables of app.env, and the package gramme-client.
 import { readFileSync } from 'node:fs';
-import { connect } from 'gramme/client';
+
+// The server's package has the same client. Your own program needs only: import { connect } from 'gramme-client';
+const { connect } = await import('gramme/client').catch(() => import('gramme-client'));
 
 const { REDIS_HOSTS, REDIS_USERNAME, REDIS_PASSWORD, REDIS_CACERT } = process.env;
 if (!REDIS_HOSTS) throw new Error('REDIS_HOSTS is not set. Load app.env into this shell first.');
