@@ -1,11 +1,12 @@
 // @isolation shared
 /** How `connect` finds, judges and leaves its hosts when no cluster helps it: logins, TLS, silence, and its own end. */
-import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
+
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { connect } from '../../src/client.ts';
+import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
 import { Certificates, noOpenssl } from '../harness/certificates.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
@@ -57,26 +58,29 @@ for (const kind of cases(['a user with few rights'], ['a plain Redis']))
     },
   );
 
-longTest('a calm process has one probe for a client and its duplicates, which ends with the last of them', async (t) => {
-  const { port } = await startNode(t);
-  const relays = await Promise.all([1, 2, 3, 4, 5].map(() => Relay.start(t, port)));
-  const count = (probes: boolean) =>
-    relays
-      .map((relay) => relay.count(probes))
-      .sort()
-      .join('');
-  const redis = await open(
-    t,
-    relays.map(({ host }) => host),
-  );
-  const duplicates = [kept(t, redis.duplicate()), kept(t, redis.duplicate())];
-  await Promise.all(duplicates.map((duplicate) => duplicate.ping()));
-  await eventually(() => assert.deepEqual([count(true), count(false)], ['00001', '00003']));
-  await Promise.all([redis.quit(), duplicates[0].quit()]);
-  await eventually(() => assert.deepEqual([count(true), count(false)], ['00001', '00001']));
-  duplicates[1].disconnect();
-  await eventually(() => assert.deepEqual([count(true), count(false)], ['00000', '00000']));
-});
+longTest(
+  'a calm process has one probe for a client and its duplicates, which ends with the last of them',
+  async (t) => {
+    const { port } = await startNode(t);
+    const relays = await Promise.all([1, 2, 3, 4, 5].map(() => Relay.start(t, port)));
+    const count = (probes: boolean) =>
+      relays
+        .map((relay) => relay.count(probes))
+        .sort()
+        .join('');
+    const redis = await open(
+      t,
+      relays.map(({ host }) => host),
+    );
+    const duplicates = [kept(t, redis.duplicate()), kept(t, redis.duplicate())];
+    await Promise.all(duplicates.map((duplicate) => duplicate.ping()));
+    await eventually(() => assert.deepEqual([count(true), count(false)], ['00001', '00003']));
+    await Promise.all([redis.quit(), duplicates[0].quit()]);
+    await eventually(() => assert.deepEqual([count(true), count(false)], ['00001', '00001']));
+    duplicates[1].disconnect();
+    await eventually(() => assert.deepEqual([count(true), count(false)], ['00000', '00000']));
+  },
+);
 
 test('the built client loads by require and import, without the server, and lets its process end', async (t) => {
   const [live, dead] = hostsOf([await startNode(t), { port: await freePort() }]);

@@ -280,14 +280,23 @@ test('update keeps the TTL and the bytes, also at a node without KEEPTTL, and me
   const bytes = Buffer.from([0xff, 0xfe]);
   const dset = redis.dset.bind(redis);
   for (const option of ['KEEPTTL', 'UNKNOWN']) {
-    redis.dset = (key, value, ...words) => dset(key, value, ...words.map((word) => (word === 'KEEPTTL' ? option : word)));
+    redis.dset = (key, value, ...words) =>
+      dset(key, value, ...words.map((word) => (word === 'KEEPTTL' ? option : word)));
     await redis.set('k', bytes, 'EX', 1000);
     await redis.updateBuffer('k', ([latest]) => Buffer.concat([latest, latest]), 'R', 1, 'W', 1);
     assert.deepEqual((await redis.dgetBuffer('k'))[1], [Buffer.concat([bytes, bytes])]);
     assert.ok((await redis.ttl('k')) > 900, `the TTL is lost with ${option}`);
   }
-  const results = await redis.pipeline([['dset', 'd', bytes]]).dgetBuffer('d').ddel('d').dget('d').exec();
-  assert.deepEqual(codesOf(results).map((reply) => (Array.isArray(reply) ? reply[1] : typeof reply)), ['string', [bytes], 'string', []]);
+  const results = await redis
+    .pipeline([['dset', 'd', bytes]])
+    .dgetBuffer('d')
+    .ddel('d')
+    .dget('d')
+    .exec();
+  assert.deepEqual(
+    codesOf(results).map((reply) => (Array.isArray(reply) ? reply[1] : typeof reply)),
+    ['string', [bytes], 'string', []],
+  );
   assert.deepEqual(codesOf(await redis.multi().dset('d', 'x').lpop('d').exec())[1], 'WRONGTYPE');
   assert.equal(await node.call('GET', 'p:d'), 'x');
 

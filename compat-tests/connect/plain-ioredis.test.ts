@@ -28,7 +28,9 @@ function eventsOf(redis: Redis): string[] {
 
 /** Ends the socket of the connection with this name at the server, and waits until the client is ready again. */
 async function loseSocket(node: TestNode, redis: Redis, name: string, event = 'ready'): Promise<void> {
-  const id = await eventually(async () => RegExp(`id=(\\d+) .*name=${name} `).exec(String(await node.call('CLIENT', 'LIST')))![1]);
+  const id = await eventually(
+    async () => RegExp(`id=(\\d+) .*name=${name} `).exec(String(await node.call('CLIENT', 'LIST')))![1],
+  );
   await Promise.all([next(redis, event), node.call('CLIENT', 'KILL', 'ID', id)]);
 }
 
@@ -127,7 +129,10 @@ async function run(t: TestContext, situation: Situation, kind: 'plain' | 'connec
   await node.call('FLUSHALL');
   const made: Redis[] = [];
   const make: Make = (options = {}) => {
-    const redis = kind === 'plain' ? new Redis(node.port, node.host, options) : connect([`${node.host}:${node.port}`], options as object);
+    const redis =
+      kind === 'plain'
+        ? new Redis(node.port, node.host, options)
+        : connect([`${node.host}:${node.port}`], options as object);
     made.push(redis.on('error', () => {}));
     return redis;
   };

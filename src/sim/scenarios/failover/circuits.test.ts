@@ -11,8 +11,12 @@ import { CircuitPorts } from '../../world/circuit-ports.ts';
 import { ErrorReply, Push, type Resp, RespReader } from '../../world/resp-reader.ts';
 
 const OPTIONS = {
-  ...{ patienceMs: 30_000, silenceMs: 6000, resends: true, afterGap: 'resubscribe' },
-  ...{ maxRequestBytes: 1e6, maxPendingBytes: 1e6 },
+  patienceMs: 30_000,
+  silenceMs: 6000,
+  resends: true,
+  afterGap: 'resubscribe',
+  maxRequestBytes: 1e6,
+  maxPendingBytes: 1e6,
 } as const;
 
 class Program {
@@ -28,7 +32,13 @@ class Program {
         else this.waiting.shift()!(reply instanceof ErrorReply ? reply.message.split(' ')[0] : reply);
       }
     };
-    this.circuit = new Circuit(upstream, party, ports, { onReplies, onClose: (error) => assert.ifError(error) }, OPTIONS);
+    this.circuit = new Circuit(
+      upstream,
+      party,
+      ports,
+      { onReplies, onClose: (error) => assert.ifError(error) },
+      OPTIONS,
+    );
   }
 
   /** Sends a pipeline. An error becomes its code. */
@@ -171,50 +181,56 @@ async function rideThroughStop(seed: number, movesTogether: boolean, waitsForRet
 test('programs notice nothing of a clean stop', () => rideThroughStop(1, true, false));
 
 for (const movesTogether of [true, false])
-  laterTest(`programs notice nothing of the lead's restart, ${movesTogether ? 'together' : 'each by itself'}`, async () => {
-    for (const seed of tiers([], [2], [3, 4, 5, 6, 7, 8])) await rideThroughStop(seed, movesTogether, true);
-  });
+  laterTest(
+    `programs notice nothing of the lead's restart, ${movesTogether ? 'together' : 'each by itself'}`,
+    async () => {
+      for (const seed of tiers([], [2], [3, 4, 5, 6, 7, 8])) await rideThroughStop(seed, movesTogether, true);
+    },
+  );
 
-laterTest('no write runs twice and no reply is wrong while links break, and nodes die, freeze and are cut off', async () => {
-  for (const seed of bulkSeeds(0, 40)) {
-    const s = new Stage(seed, seed % 2 === 0);
-    const { ports, network, time } = s;
-    const faults = [
-      async () => {
-        for (let i = 0; i < 30; i++, await time.sleep(20 * ports.random()))
-          for (const link of ports.links) if (ports.random() < 0.3) link.destroy();
-      },
-      async (node: Machine) => {
-        s.kill(node);
-        await time.sleep(2000);
-        await s.restart(node);
-      },
-      async (node: Machine) => {
-        s.pause(node);
-        await time.sleep(3000);
-        assert.notEqual(s.node, node);
-        s.resume(node);
-      },
-      async (node: Machine) => {
-        const others = s.machines.filter((other) => other !== node).map(({ host }) => host);
-        network.partition([node.host], others);
-        await time.sleep(5000);
-        assert.notEqual(s.node, node);
-        network.healAll();
-      },
-    ];
-    await s.play(async () => {
-      await time.sleep(1000);
-      s.work();
-      for (let i = 0; i < 2; i++) {
-        await time.sleep(300);
-        await faults[(seed + i) % faults.length](s.node);
-        assert.ok(await s.ready(60_000), s.unready()!);
-      }
-      const kept = [...s.items.popped, ...(await s.finish())];
-      assert.equal(new Set(kept).size, kept.length, `an item came twice with the seed ${seed}`);
-      const known = ['INDOUBT', 'ABORTED', 'TRYAGAIN', 'CLUSTERDOWN', 'EXECABORT', null];
-      for (const reply of s.oddities) assert.ok(known.includes(reply as string), `${reply} with the seed ${seed}`);
-    });
-  }
-});
+laterTest(
+  'no write runs twice and no reply is wrong while links break, and nodes die, freeze and are cut off',
+  async () => {
+    for (const seed of bulkSeeds(0, 40)) {
+      const s = new Stage(seed, seed % 2 === 0);
+      const { ports, network, time } = s;
+      const faults = [
+        async () => {
+          for (let i = 0; i < 30; i++, await time.sleep(20 * ports.random()))
+            for (const link of ports.links) if (ports.random() < 0.3) link.destroy();
+        },
+        async (node: Machine) => {
+          s.kill(node);
+          await time.sleep(2000);
+          await s.restart(node);
+        },
+        async (node: Machine) => {
+          s.pause(node);
+          await time.sleep(3000);
+          assert.notEqual(s.node, node);
+          s.resume(node);
+        },
+        async (node: Machine) => {
+          const others = s.machines.filter((other) => other !== node).map(({ host }) => host);
+          network.partition([node.host], others);
+          await time.sleep(5000);
+          assert.notEqual(s.node, node);
+          network.healAll();
+        },
+      ];
+      await s.play(async () => {
+        await time.sleep(1000);
+        s.work();
+        for (let i = 0; i < 2; i++) {
+          await time.sleep(300);
+          await faults[(seed + i) % faults.length](s.node);
+          assert.ok(await s.ready(60_000), s.unready()!);
+        }
+        const kept = [...s.items.popped, ...(await s.finish())];
+        assert.equal(new Set(kept).size, kept.length, `an item came twice with the seed ${seed}`);
+        const known = ['INDOUBT', 'ABORTED', 'TRYAGAIN', 'CLUSTERDOWN', 'EXECABORT', null];
+        for (const reply of s.oddities) assert.ok(known.includes(reply as string), `${reply} with the seed ${seed}`);
+      });
+    }
+  },
+);
