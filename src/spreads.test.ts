@@ -35,6 +35,12 @@ const BOUNDED: Record<string, string[]> = {
     'platform/sqlite/row-reader.ts params',
     'platform/sqlite/thread.ts values',
   ],
+  'arguments of a call of the program, which ioredis spreads too': [
+    'connect/dynamo-methods.ts only(',
+    'connect/dynamo-methods.ts forWrite',
+    'connect/gramme-redis.ts commands === void 0 ?',
+    'connect/gramme-redis.ts command.slice(',
+  ],
   'at most three arguments, which the parser has counted': ['search/expressions/functions.ts texts'],
 };
 

@@ -1,3 +1,4 @@
+// @isolation shared
 /** The limits of `gramme proxy`, and the flow of bytes between a program and its node. */
 import assert from 'node:assert/strict';
 import { networkInterfaces } from 'node:os';

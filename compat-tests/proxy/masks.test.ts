@@ -1,3 +1,4 @@
+// @isolation shared
 /** Behind `gramme proxy`, a node that presents itself as a cluster and as a Sentinel answers as a single Redis does. */
 import assert from 'node:assert/strict';
 import { longTest } from '../../src/sim/effort.ts';

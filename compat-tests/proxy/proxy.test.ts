@@ -1,3 +1,4 @@
+// @isolation shared
 /** `gramme proxy` as a process: its flags, its signals, its pages, and its moves between nodes. */
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';

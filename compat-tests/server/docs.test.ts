@@ -64,7 +64,10 @@ test('docs/reference/METRICS.md has the metrics and labels that nodes report', (
   const reported = REPORTED.filter(([kind, , label]) => kind === 'metric' && label !== 'le').map(([, ...words]) =>
     words.join(' ').replace(/_seconds_(bucket|count|sum)\b/, '_seconds'),
   );
-  assert.deepEqual(new Set(documented), new Set(reported));
+  const isOfProxy = (name: string) => name.startsWith('gramme_proxy_');
+  assert.deepEqual(new Set(documented), new Set(reported.filter((name) => !isOfProxy(name))));
+  for (const name of reported.filter(isOfProxy))
+    assert.ok(read('docs/CLIENTS.md').includes(`\`${name.replace('gramme_proxy_', '')}\``), name);
 });
 
 test('docs/reference/METRICS.md has exactly one row for each metric', () => {

@@ -1,7 +1,7 @@
 /** Reads the entries of `connect(hosts)`. A URL may carry a login, TLS and a database, which then apply to all hosts. */
 import { isIPv6 } from 'node:net';
 import type { RedisOptions } from 'ioredis';
-import type { Address } from './core/ports.ts';
+import type { Address } from './wire/ports.ts';
 
 type Shared = Pick<RedisOptions, 'username' | 'password' | 'db'> & { isSecure?: boolean };
 

@@ -8,8 +8,8 @@ import type { CircuitOptions } from './core/front.ts';
 import { RequestQueue } from './core/request-queue.ts';
 import { RequestReader } from './core/request-reader.ts';
 import { Scripts } from './core/scripts.ts';
-import { encode } from './core/values.ts';
-import { isGood, type Known, preferredOf, type Report, verdictOn } from './core/verdicts.ts';
+import { isGood, type Known, preferredOf, type Report, verdictOn } from './watch/verdicts.ts';
+import { encode } from './wire/values.ts';
 
 test('entries are names, addresses and URLs, and a URL speaks for all of them', () => {
   const entries = ['a', ' b:1 ', '::1', '[::2]:2', 'a:7000', 'rediss://u:p%2F@my_host/3'];

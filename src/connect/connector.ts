@@ -4,14 +4,15 @@
  */
 import type { Redis, RedisOptions } from 'ioredis';
 import { CircuitStream } from './circuit-stream.ts';
-import type { Party } from './core/choice.ts';
 import { Circuit } from './core/circuit.ts';
-import { type Front, loginOf } from './core/front.ts';
-import type { Address } from './core/ports.ts';
+import type { Front } from './core/front.ts';
 import type { Upstream } from './core/upstream.ts';
 import { codeOf, doubtsError } from './errors.ts';
 import { isCertificateError, NodePorts } from './node-ports.ts';
 import { upstreamFor } from './upstreams.ts';
+import type { Party } from './watch/choice.ts';
+import { loginOf } from './wire/login.ts';
+import type { Address } from './wire/ports.ts';
 
 /** A server that runs a script is silent for 5 s by default, and replies `BUSY` from then on. */
 const SILENCE_TIMEOUT_MS = 6000;

@@ -6,10 +6,10 @@ import { createHash } from 'node:crypto';
 import { type ChainableCommander, type Command, Redis } from 'ioredis';
 import { readHosts, refuseOtherWays } from './addresses.ts';
 import { CircuitConnector, connectors, type Options } from './connector.ts';
-import { Party } from './core/choice.ts';
 import { COMMANDS, UPDATES } from './dynamo-methods.ts';
 import { codeOf, IN_DOUBT, isOfFailure, withCode } from './errors.ts';
 import { quieten, withQuietCommands } from './quiet-promises.ts';
+import { Party } from './watch/choice.ts';
 
 const CONNECT_TIMEOUT_MS = 2000;
 const ignore = () => {};

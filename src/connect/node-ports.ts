@@ -3,7 +3,7 @@ import { AsyncResource } from 'node:async_hooks';
 import dns from 'node:dns';
 import net from 'node:net';
 import tls from 'node:tls';
-import type { Address, Ports, Socket, SocketHandler, Timer } from './core/ports.ts';
+import type { Address, Ports, Socket, SocketHandler, Timer } from './wire/ports.ts';
 
 /** These are read for each new socket, so a change applies to all later ones. */
 export interface DialOptions {

@@ -1,9 +1,9 @@
 /** Lets all clients of a process with the same hosts, login and TLS settings share one watch, and so its probes. */
 import { isDeepStrictEqual } from 'node:util';
-import type { Login } from './core/front.ts';
-import type { Address } from './core/ports.ts';
 import { Upstream } from './core/upstream.ts';
 import { type DialOptions, NodePorts } from './node-ports.ts';
+import type { Login } from './wire/login.ts';
+import type { Address } from './wire/ports.ts';
 
 /** An upstream lives as long as a client refers to it. */
 let known: { key: unknown; upstream: WeakRef<Upstream> }[] = [];

@@ -6,8 +6,8 @@ import type { Socket } from 'node:net';
 import { errorReply } from '../../connect/core/answers.ts';
 import type { Circuit } from '../../connect/core/circuit.ts';
 import type { Front, MoveReason } from '../../connect/core/front.ts';
-import type { Address } from '../../connect/core/ports.ts';
-import { NodeError } from '../../connect/core/values.ts';
+import type { Address } from '../../connect/wire/ports.ts';
+import { NodeError } from '../../connect/wire/values.ts';
 
 /** With more bytes of unread output, the circuit stops reading from its node. */
 const PAUSE_BYTES = 1024 * 1024;

@@ -2,9 +2,9 @@
  * Asks a node for the two directives that no mask can hide, and warns of them. Both are meant for cluster clients, which
  * talk to every node, whereas a client of the proxy talks to one.
  */
-import type { Login } from '../../connect/core/front.ts';
-import type { Address, Ports } from '../../connect/core/ports.ts';
-import { encode } from '../../connect/core/values.ts';
+import type { Login } from '../../connect/wire/login.ts';
+import type { Address, Ports } from '../../connect/wire/ports.ts';
+import { encode } from '../../connect/wire/values.ts';
 import type { Log } from './log.ts';
 
 /** The inspection is given up after this many ms, or after this many bytes of replies. */

@@ -7,7 +7,7 @@
  */
 import { errorReply } from '../../connect/core/answers.ts';
 import type { CircuitOptions, Masked } from '../../connect/core/front.ts';
-import { BULK, bytesOf, ERROR, LF, VERBATIM, type Words } from '../../connect/core/values.ts';
+import { BULK, bytesOf, ERROR, LF, VERBATIM, type Words } from '../../connect/wire/values.ts';
 
 /** An error quotes at most this many bytes of a request, as in Redis. */
 const QUOTED_BYTES = 128;

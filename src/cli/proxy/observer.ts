@@ -1,10 +1,10 @@
 /** Follows the node that the proxy's clients use. As a watcher, it also keeps the probes running while no client exists. */
 import { formatAddress } from '../../base/address.ts';
-import type { Party } from '../../connect/core/choice.ts';
 import type { MoveReason } from '../../connect/core/front.ts';
-import type { Host } from '../../connect/core/host.ts';
-import type { Address, Ports } from '../../connect/core/ports.ts';
-import type { Findings, Watch, Watcher } from '../../connect/core/watch.ts';
+import type { Party } from '../../connect/watch/choice.ts';
+import type { Host } from '../../connect/watch/host.ts';
+import type { Findings, Watch, Watcher } from '../../connect/watch/watch.ts';
+import type { Address, Ports } from '../../connect/wire/ports.ts';
 import { inspect } from './inspection.ts';
 import type { Log } from './log.ts';
 

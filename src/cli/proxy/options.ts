@@ -1,8 +1,8 @@
 /** The flags of `gramme proxy`, with their defaults and their checks. */
 import { type Command, InvalidArgumentError } from 'commander';
 import { readHosts } from '../../connect/addresses.ts';
-import { type Login, loginOf } from '../../connect/core/front.ts';
-import type { Address } from '../../connect/core/ports.ts';
+import { type Login, loginOf } from '../../connect/wire/login.ts';
+import type { Address } from '../../connect/wire/ports.ts';
 import { UsageError } from '../client/usage-error.ts';
 
 export interface ProxyOptions {

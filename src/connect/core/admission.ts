@@ -4,12 +4,14 @@
  * - A program may make its circuit hold only `MAX_STRANGER_BYTES` until a node has let it run a command.
  * - A program on another machine must log in first, as the protected mode of a node would demand.
  */
+
+import type { Login } from '../wire/login.ts';
+import { decode, ERROR } from '../wire/values.ts';
 import { errorReply } from './answers.ts';
-import type { CircuitOptions, Login } from './front.ts';
+import type { CircuitOptions } from './front.ts';
 import type { Step } from './link.ts';
 import { Request } from './request.ts';
 import { isRefusal, step } from './restore.ts';
-import { decode, ERROR } from './values.ts';
 
 export const MAX_STRANGER_BYTES = 64 * 1024;
 

@@ -1,5 +1,5 @@
 /** The replies that the core gives in place of a node. `ABORTED` always means that the command has changed nothing. */
-import { bytesOf } from './values.ts';
+import { bytesOf } from '../wire/values.ts';
 
 export const errorReply = (text: string): Buffer => bytesOf(`-${text}\r\n`);
 

@@ -7,15 +7,19 @@
  *
  * This file leads a circuit from one link to the next. Each request is kept until its reply has been passed on.
  */
+
+import { Choice, type Party } from '../watch/choice.ts';
+import { SILENT_MS } from '../watch/verdicts.ts';
+import type { Findings, Watcher } from '../watch/watch.ts';
+import type { Ports, Timer } from '../wire/ports.ts';
+import { NodeError } from '../wire/values.ts';
 import { Admission, MAX_STRANGER_BYTES } from './admission.ts';
-import { Choice, type Party } from './choice.ts';
 import { Confirmations } from './confirmations.ts';
 import type { CircuitOptions, Front, MoveReason } from './front.ts';
 import { Link, type LinkListener } from './link.ts';
 import { Move, reasonToMove } from './move.ts';
 import { Output } from './output.ts';
 import { Overlap } from './overlap.ts';
-import type { Ports, Timer } from './ports.ts';
 import { Receiver } from './receiver.ts';
 import { Request } from './request.ts';
 import { RequestQueue } from './request-queue.ts';
@@ -27,9 +31,6 @@ import type { CircuitState } from './state.ts';
 import { type Tracked, Tracking } from './tracking.ts';
 import { answerAtClose, loseTransaction, settle } from './unanswered.ts';
 import type { Upstream } from './upstream.ts';
-import { NodeError } from './values.ts';
-import { SILENT_MS } from './verdicts.ts';
-import type { Findings, Watcher } from './watch.ts';
 
 /** The pause after all hosts have failed, and the longest one while the probes have not found enough, in ms. */
 const RETRY_MS = 100;

@@ -2,8 +2,9 @@
  * Keeps `WAIT` and `WAITAOF` truthful. They cover only the writes of their own link, so on a new link they
  * would report success for writes that they know nothing of.
  */
+
+import type { Value } from '../wire/values.ts';
 import type { Request } from './request.ts';
-import type { Value } from './values.ts';
 
 /** The numbers that writes are known to have reached: replicas for `WAIT`, and local and other disks for `WAITAOF`. */
 type Copies = [replicas: number, localDisks: number, otherDisks: number];

@@ -1,14 +1,7 @@
 /** The interface between a circuit and its *front*, which is `connect` or the proxy. */
-import type { Address } from './ports.ts';
-import type { Words } from './values.ts';
-
-/** The arguments of `AUTH`, as latin1 text. */
-export type Login = Words;
-
-export function loginOf(username: string | null | undefined, password: string | null | undefined): Login | null {
-  if (!username && !password) return null;
-  return (username ? [username, password ?? ''] : [password!]).map((text) => Buffer.from(text).toString('latin1'));
-}
+import type { Login } from '../wire/login.ts';
+import type { Address } from '../wire/ports.ts';
+import type { Words } from '../wire/values.ts';
 
 /**
  * Why a circuit has left its link.

@@ -1,10 +1,11 @@
 /** A *link* is one socket of a circuit to a node, with the state that ends together with that socket. */
-import { Framer, Parts } from './framer.ts';
-import type { Host } from './host.ts';
-import type { Ports, Socket, Timer } from './ports.ts';
+
+import type { Host } from '../watch/host.ts';
+import { Framer, Parts } from '../wire/framer.ts';
+import type { Ports, Socket, Timer } from '../wire/ports.ts';
+import { NodeError, type Value } from '../wire/values.ts';
 import type { Request } from './request.ts';
 import type { WatchState } from './settings.ts';
-import { NodeError, type Value } from './values.ts';
 
 /** After this side has closed, the link reads for at most this many ms. */
 const LINGER_MS = 1500;

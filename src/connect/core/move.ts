@@ -3,11 +3,11 @@
  * link, such as a `WATCH` and its `EXEC`. Then new requests wait, and the link ends when it has all its replies. So no
  * request is in doubt.
  */
-import type { Host } from './host.ts';
+import type { Host } from '../watch/host.ts';
+import type { Findings } from '../watch/watch.ts';
+import type { Timer } from '../wire/ports.ts';
 import type { Link } from './link.ts';
-import type { Timer } from './ports.ts';
 import type { CircuitState } from './state.ts';
-import type { Findings } from './watch.ts';
 
 /** The program has this many ms to finish, and more at a stopping node that waits for its clients. */
 const FINISH_MS = 500;

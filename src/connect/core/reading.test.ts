@@ -2,15 +2,15 @@
 /** How the client core reads requests and replies, however their bytes are split. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Framer, INCOMPLETE } from './framer.ts';
+import { Framer, INCOMPLETE } from '../wire/framer.ts';
+import { splitInline } from '../wire/inline.ts';
+import { bytesOf } from '../wire/values.ts';
 import type { CircuitOptions } from './front.ts';
-import { splitInline } from './inline.ts';
 import type { Link } from './link.ts';
 import { Overlap } from './overlap.ts';
 import { RequestQueue } from './request-queue.ts';
 import { RequestReader } from './request-reader.ts';
 import { MAX_SCRIPT_BYTES, Scripts } from './scripts.ts';
-import { bytesOf } from './values.ts';
 
 const piecesOf = (text: string, size: number) => text.match(RegExp(`[^]{1,${size}}`, 'g'))!.map(bytesOf);
 

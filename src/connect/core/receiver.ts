@@ -2,14 +2,14 @@
  * Reads what a node sends, notes what each reply confirms, and passes it on. A reply is passed on only when it is whole,
  * because half a reply could not be taken back. The exception is a plain reply that is too long to hold.
  */
-import { INCOMPLETE, INVALID, splitArray } from './framer.ts';
+import { INCOMPLETE, INVALID, splitArray } from '../wire/framer.ts';
+import { ARRAY, decode, ERROR, fieldOf, firstWord, NodeError, PUSH, SIMPLE, type Value } from '../wire/values.ts';
 import type { Link } from './link.ts';
 import type { Request, Transaction } from './request.ts';
 import { REQUEST_BYTES } from './request-queue.ts';
 import { isRefusal } from './restore.ts';
 import type { Sender } from './sender.ts';
 import type { CircuitState } from './state.ts';
-import { ARRAY, decode, ERROR, fieldOf, firstWord, NodeError, PUSH, SIMPLE, type Value } from './values.ts';
 
 /** The errors with which a node turns a new connection away, before it has read anything. */
 const TURNED_AWAY = /^(ERR max number of clients|DENIED )/;

@@ -2,15 +2,16 @@
  * Turns the bytes of a program into requests. It finds each request's kind and transaction, and performs `CLIENT REPLY`
  * and `QUIT` itself, because a command without a reply could not be followed.
  */
+
+import { Framer, INCOMPLETE, INVALID, Parts } from '../wire/framer.ts';
+import { splitInline } from '../wire/inline.ts';
+import { ARRAY, BULK, encode, firstWord, LF } from '../wire/values.ts';
 import { errorReply, LOST_MULTI, NO_REPLY, NOT_IN_MULTI, OK } from './answers.ts';
 import { kindOf, spellingOf, timeoutAt } from './command-kinds.ts';
-import { Framer, INCOMPLETE, INVALID, Parts } from './framer.ts';
 import type { CircuitOptions } from './front.ts';
-import { splitInline } from './inline.ts';
 import { Request, Transaction } from './request.ts';
 import type { RequestQueue } from './request-queue.ts';
 import type { Scripts } from './scripts.ts';
-import { ARRAY, BULK, encode, firstWord, LF } from './values.ts';
 
 /** The longest inline command, in bytes, as in Redis. */
 const MAX_INLINE_BYTES = 64 * 1024;

@@ -1,6 +1,7 @@
 /** A command of the program, from its arrival until its reply has been passed on, and the transaction that it is in. */
+
+import { decode, encode, type Words, wordAt } from '../wire/values.ts';
 import type { Kind } from './command-kinds.ts';
-import { decode, encode, type Words, wordAt } from './values.ts';
 
 export class Request {
   /** The name in lower case, with that of its subcommand if that matters, as in `client|id`. */

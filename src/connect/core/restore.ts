@@ -1,9 +1,10 @@
 /** Gives a new link the state of the program's connection. Until that has succeeded, the link takes no request. */
+
+import { encode, fieldOf, NodeError, type Value, type Words } from '../wire/values.ts';
 import type { Link, Step } from './link.ts';
 import type { Request } from './request.ts';
 import type { Scripts } from './scripts.ts';
 import type { Settings } from './settings.ts';
-import { encode, fieldOf, NodeError, type Value, type Words } from './values.ts';
 
 /** Asks a node for a goodbye and for the ids of messages. Any error in reply is ignored. */
 export const GREETING = ['CLIENT', 'CAPA', 'goodbye', 'message-ids'];

@@ -1,4 +1,6 @@
 /** Writes a circuit's requests to its link, and follows what they do to the state of that link. */
+
+import { encode } from '../wire/values.ts';
 import { EXEC_ABORT, LOST_WRITES, nullReply } from './answers.ts';
 import { timeoutAt } from './command-kinds.ts';
 import type { Link } from './link.ts';
@@ -6,7 +8,6 @@ import type { Move } from './move.ts';
 import { Request, type Transaction } from './request.ts';
 import { GREETING, withScript } from './restore.ts';
 import type { CircuitState } from './state.ts';
-import { encode } from './values.ts';
 
 const DISCARD = encode(['DISCARD']);
 const BEFORE_GREETING = new Set(['auth', 'hello', 'reset', 'quit']);

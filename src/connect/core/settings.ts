@@ -2,9 +2,9 @@
  * The state of a program's connection that a new link must be given. It changes only with a reply. So after a loss, this
  * state and the queue of unanswered requests say everything.
  */
-import type { Login } from './front.ts';
+import type { Login } from '../wire/login.ts';
+import type { Words } from '../wire/values.ts';
 import type { Request, Transaction } from './request.ts';
-import type { Words } from './values.ts';
 
 /** `lost` means that the link with the watched keys has ended, so the next `EXEC` must fail. */
 export type WatchState = 'none' | 'active' | 'lost';

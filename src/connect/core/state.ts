@@ -1,11 +1,12 @@
 /** The parts of a circuit that its sender and its receiver share. */
+
+import type { Ports } from '../wire/ports.ts';
 import type { Admission } from './admission.ts';
 import type { Confirmations } from './confirmations.ts';
 import type { CircuitOptions } from './front.ts';
 import type { Link } from './link.ts';
 import type { Output } from './output.ts';
 import type { Overlap } from './overlap.ts';
-import type { Ports } from './ports.ts';
 import type { RequestQueue } from './request-queue.ts';
 import type { Settings } from './settings.ts';
 import type { Tracking } from './tracking.ts';

@@ -5,12 +5,12 @@
  * The id in a `REDIRECT` holds only for one link. It therefore stands for the circuit that was told it, the *receiver*,
  * and a tracking circuit follows its receiver to the same node.
  */
-import type { Host } from './host.ts';
+import type { Host } from '../watch/host.ts';
+import { bytesOf, encode, type Words } from '../wire/values.ts';
 import type { Link, Step } from './link.ts';
 import type { Output } from './output.ts';
 import { step } from './restore.ts';
 import { INVALIDATIONS, type Settings } from './settings.ts';
-import { bytesOf, encode, type Words } from './values.ts';
 
 /** The server's own words for a flush, in RESP3 and for a subscriber in RESP2. */
 const ALL_INVALID = bytesOf('>2\r\n$10\r\ninvalidate\r\n_\r\n');

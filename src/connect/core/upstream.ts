@@ -1,9 +1,10 @@
 /** What all circuits to one cluster share. */
-import type { Login } from './front.ts';
-import type { Address, Ports } from './ports.ts';
+
+import { Watch } from '../watch/watch.ts';
+import type { Login } from '../wire/login.ts';
+import type { Address, Ports } from '../wire/ports.ts';
 import { Scripts } from './scripts.ts';
 import type { Tracking } from './tracking.ts';
-import { Watch } from './watch.ts';
 
 export class Upstream {
   readonly watch: Watch;

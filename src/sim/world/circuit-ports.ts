@@ -1,5 +1,5 @@
 /** The ports of the client core (`connect/core/ports`) on the simulated network, for one program on a host of its own. */
-import type { Address, Ports, Socket, SocketHandler, Timer } from '../../connect/core/ports.ts';
+import type { Address, Ports, Socket, SocketHandler, Timer } from '../../connect/wire/ports.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { SimNetwork } from './network.ts';

@@ -1,10 +1,10 @@
 // @isolation simulated
 /** The client core on a simulated cluster: what its programs see while nodes stop and die, and while links break. */
 import assert from 'node:assert/strict';
-import { Party } from '../../../connect/core/choice.ts';
 import { Circuit } from '../../../connect/core/circuit.ts';
 import { Upstream } from '../../../connect/core/upstream.ts';
-import { encode } from '../../../connect/core/values.ts';
+import { Party } from '../../../connect/watch/choice.ts';
+import { encode } from '../../../connect/wire/values.ts';
 import { CLIENT_PORT, type Machine, SimCluster } from '../../cluster.ts';
 import { bulkSeeds, laterTest, test, tiers } from '../../effort.ts';
 import { CircuitPorts } from '../../world/circuit-ports.ts';

@@ -4,10 +4,10 @@
  *
  * A server that refuses that command, such as a plain Redis, gets `PING`. The probe then shows only whether it answers.
  */
-import { Framer, INCOMPLETE, INVALID, Parts } from './framer.ts';
-import type { Login } from './front.ts';
-import type { Address, Ports, Socket } from './ports.ts';
-import { decode, encode, fieldOf, NodeError, type Value, type Words } from './values.ts';
+import { Framer, INCOMPLETE, INVALID, Parts } from '../wire/framer.ts';
+import type { Login } from '../wire/login.ts';
+import type { Address, Ports, Socket } from '../wire/ports.ts';
+import { decode, encode, fieldOf, NodeError, type Value, type Words } from '../wire/values.ts';
 import type { Report } from './verdicts.ts';
 
 const PROBE_NAME = 'gramme-probe';

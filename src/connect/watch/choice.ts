@@ -3,8 +3,9 @@
  *
  * Circuits come in *parties* that use one node: a client of `connect` with its duplicates, or all clients of a proxy.
  */
+
+import type { Ports } from '../wire/ports.ts';
 import type { Host } from './host.ts';
-import type { Ports } from './ports.ts';
 import { answers, isStopping, SILENT_MS } from './verdicts.ts';
 import type { Findings, Watch } from './watch.ts';
 

@@ -1,6 +1,6 @@
 /** What the watch knows of one of its hosts, and the life of that host's probes. */
-import type { Login } from './front.ts';
-import type { Address, Ports } from './ports.ts';
+import type { Login } from '../wire/login.ts';
+import type { Address, Ports } from '../wire/ports.ts';
 import { Probe, type ProbeListener } from './probe.ts';
 import type { Known, Report } from './verdicts.ts';
 

@@ -5,9 +5,9 @@
  * raises an *alarm*. The watch then probes further hosts as witnesses, until all has been well for `CALM_MS`. A host
  * without a probe is judged by what the other nodes say of it.
  */
-import type { Login } from './front.ts';
+import type { Login } from '../wire/login.ts';
+import type { Address, Ports, Timer } from '../wire/ports.ts';
 import { Host, type HostListener } from './host.ts';
-import type { Address, Ports, Timer } from './ports.ts';
 import { isGood, preferredId, preferredOf, type Verdict, verdictOn } from './verdicts.ts';
 
 /** The interval between two requests on a probe, in ms. */
