@@ -12,7 +12,7 @@ import { temporaryDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
 import { ROOT } from '../harness/project.ts';
 import { noRedis } from '../harness/releases.ts';
-import { startNode, startRedis } from '../harness/start.ts';
+import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
 import { hostsOf, kept, open, outcome } from './clients.ts';
 import { Relay } from './relay.ts';
@@ -61,7 +61,7 @@ for (const kind of cases(['a user with few rights'], ['a plain Redis']))
 longTest(
   'a calm process has one probe for a client and its duplicates, which ends with the last of them',
   async (t) => {
-    const { port } = await startNode(t);
+    const { port } = (await startNodes(t, { count: 2 })).nodes[0];
     const relays = await Promise.all([1, 2, 3, 4, 5].map(() => Relay.start(t, port)));
     const count = (probes: boolean) =>
       relays
@@ -85,9 +85,10 @@ longTest(
 test('the built client loads by require and import, without the server, and lets its process end', async (t) => {
   const [live, dead] = hostsOf([await startNode(t), { port: await freePort() }]);
   const program = `
+    const preloaded = Object.keys(require.cache);
     const { connect } = require('gramme/client');
     (async () => {
-      const files = Object.keys(require.cache).filter((file) => !file.includes('node_modules'));
+      const files = Object.keys(require.cache).filter((file) => !file.includes('node_modules') && !preloaded.includes(file));
       const redis = connect(['${live}', '${dead}']);
       const replies = [await redis.incr('n'), redis instanceof require('ioredis').Redis, await redis.quit()];
       const lost = (await import('gramme/client')).connect(['${dead}'], { retryStrategy: () => 60_000_000 });

@@ -13,9 +13,8 @@ import { ROOT, TOOL } from '../harness/project.ts';
 import { startNode, startNodes } from '../harness/start.ts';
 
 const TIMEOUT_MS = 180_000;
-const FILES = fs
-  .readdirSync(path.join(ROOT, 'compat-tests', 'connect'))
-  .filter((name) => /^(lost-connection|hosts|.*-ioredis)\.test\.ts$/.test(name));
+/** The files to repeat, each with the suite that has its tests. */
+const FILES = { 'lost-connection.test.ts': 'usual', 'hosts.test.ts': 'usual', 'plain-ioredis.test.ts': 'long' };
 
 /** Prints whether `import` and `require` load the same ioredis, and from where. */
 const SHOW_ORIGIN = `import('ioredis').then(({ Redis }) =>
@@ -39,7 +38,7 @@ for (const [which, wanted] of Object.entries({ oldest: OLDEST_IOREDIS, newest: I
     const options = ['--prefix', project, '--no-audit', '--no-fund', '--ignore-scripts'];
     await run(registryEnvironment(), 'npm', 'install', ...options, `ioredis@${wanted}`);
     // With `NODE_TEST_CONTEXT`, a test file would report to a runner in a binary format.
-    const env = { ...testEnvironment(project), TEST_EFFORT: 'usual', NODE_TEST_CONTEXT: undefined };
+    const env = { ...testEnvironment(project), NODE_TEST_CONTEXT: undefined };
     const node = (...args: string[]) => run(env, process.execPath, ...args);
     const manifest = path.join(project, 'node_modules', 'ioredis', 'package.json');
     assert.deepEqual(JSON.parse(await node('-e', SHOW_ORIGIN)), [true, manifest]);
@@ -52,8 +51,11 @@ for (const [which, wanted] of Object.entries({ oldest: OLDEST_IOREDIS, newest: I
         assert.deepEqual([result.mode, result.errors], [mode, 0]);
       }
     });
-    for (const name of FILES)
+    for (const [name, TEST_EFFORT] of Object.entries(FILES))
       await t.test(`${name} on ioredis ${version}`, async () => {
-        assert.match(await node('--test-reporter=tap', ...argsOf(name)), /^# pass [1-9]/m);
+        assert.match(
+          await run({ ...env, TEST_EFFORT }, process.execPath, '--test-reporter=tap', ...argsOf(name)),
+          /^# pass [1-9]/m,
+        );
       });
   });

@@ -39,7 +39,8 @@ async function setUp(t: TestContext, options: ConnectOptions = {}) {
     for (const relay of relays) relay.losesReplies = true;
     const outcomes = Promise.all(send().map(outcome));
     await setImmediate();
-    const marker = outcome(redis.client('GETNAME'));
+    // Older releases of ioredis would hold a single `CLIENT` back until an automatic pipeline has its replies.
+    const marker = outcome(redis.pipeline().client('GETNAME').exec());
     await eventually(async () => assert.match(String(await node.call('CLIENT', 'LIST')), /cmd=client\|getname/));
     await cut();
     await marker;

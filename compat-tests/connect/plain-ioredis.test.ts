@@ -26,12 +26,12 @@ function eventsOf(redis: Redis): string[] {
   return events;
 }
 
-/** Ends the socket of the connection with this name at the server, and waits until the client is ready again. */
-async function loseSocket(node: TestNode, redis: Redis, name: string, event = 'ready'): Promise<void> {
+/** Ends the socket of the connection with this field of `CLIENT LIST`, and waits until the client is ready again. */
+async function loseSocket(node: TestNode, redis: Redis, field: string): Promise<void> {
   const id = await eventually(
-    async () => RegExp(`id=(\\d+) .*name=${name} `).exec(String(await node.call('CLIENT', 'LIST')))![1],
+    async () => RegExp(`id=(\\d+) .*${field} `).exec(String(await node.call('CLIENT', 'LIST')))![1],
   );
-  await Promise.all([next(redis, event), node.call('CLIENT', 'KILL', 'ID', id)]);
+  await Promise.all([next(redis, 'ready'), node.call('CLIENT', 'KILL', 'ID', id)]);
 }
 
 const SITUATIONS: Record<string, Situation> = {
@@ -39,7 +39,7 @@ const SITUATIONS: Record<string, Situation> = {
     const redis = make({ connectionName: 'events', db: 2 });
     const events = eventsOf(redis);
     await redis.ping();
-    await loseSocket(node, redis, 'events');
+    await loseSocket(node, redis, 'name=events');
     await Promise.all([next(redis, 'end'), redis.quit()]);
     return [events, redis.status, await result(redis.get('k'))];
   },
@@ -50,7 +50,7 @@ const SITUATIONS: Record<string, Situation> = {
       redis.on(event, () => sent.push(result(redis.echo(event))));
     await redis.connect();
     await redis.ping();
-    await loseSocket(node, redis, 'listeners');
+    await loseSocket(node, redis, 'name=listeners');
     const replies = await Promise.all(sent);
     redis.removeAllListeners();
     return replies;
@@ -78,18 +78,18 @@ const SITUATIONS: Record<string, Situation> = {
     const [worker, subscriber] = ['worker', 'subscriber'].map((connectionName) => make({ connectionName }));
     await Promise.all([worker.ping(), subscriber.psubscribe('n*')]);
     const [popped, heard] = [worker.blpop('jobs', 0), once(subscriber, 'pmessage')];
-    await loseSocket(node, worker, 'worker');
-    await loseSocket(node, subscriber, 'subscriber');
+    await loseSocket(node, worker, 'name=worker');
+    await loseSocket(node, subscriber, 'name=subscriber');
     await subscriber.ping();
     await Promise.all([node.call('RPUSH', 'jobs', 'a'), node.call('PUBLISH', 'news', 'b')]);
     return [await popped, await heard];
   },
   async 'a monitor that loses only its socket'(make, node) {
-    const redis = make({ connectionName: 'watcher', lazyConnect: true });
+    const redis = make({ lazyConnect: true });
     const monitor = await redis.monitor();
     const seen = new Set<string>();
     monitor.on('monitor', (_, [name]) => seen.add(name.toLowerCase()));
-    await loseSocket(node, monitor, 'watcher');
+    await loseSocket(node, monitor, 'flags=O');
     await eventually(async () => assert.ok((await node.call('ECHO', 'x')) && seen.has('echo'), 'no ECHO was seen'));
     monitor.disconnect();
     return 'seen';
@@ -99,7 +99,7 @@ const SITUATIONS: Record<string, Situation> = {
     const seven = () => Reflect.get(redis, 'seven').call(redis);
     await seven();
     await node.call('SCRIPT', 'FLUSH');
-    await loseSocket(node, redis, 'scripts');
+    await loseSocket(node, redis, 'name=scripts');
     return [await redis.multi([['seven'], ['incr', 'n']]).exec(), await seven()];
   },
   async 'errors, transactions and binary values'(make) {

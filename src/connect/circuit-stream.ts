@@ -29,6 +29,11 @@ export class CircuitStream extends Duplex {
 
   override _read(): void {}
 
+  /** As with a socket, the callbacks of the last replies run before `close`. */
+  override _destroy(error: Error | null, done: (error: Error | null) => void): void {
+    setImmediate(done, error);
+  }
+
   override write(data: string | Buffer): boolean {
     this.beforeWrite();
     this.circuit.write(typeof data === 'string' ? Buffer.from(data) : data);

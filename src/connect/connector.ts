@@ -24,7 +24,7 @@ type Report = (event: string, error: Error) => void;
 export const connectors = new WeakMap<Options, CircuitConnector>();
 
 export class CircuitConnector {
-  /** It is set when the client has been constructed, and before it connects. */
+  /** It is set when the client has been constructed, and before any link opens. */
   client!: Redis;
   readonly addresses: readonly Address[];
   readonly readOnlyScripts = new Set<string>();

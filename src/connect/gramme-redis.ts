@@ -44,16 +44,15 @@ class GrammeRedis extends Base {
   private readonly grammeConnector: CircuitConnector;
 
   constructor(options: Options) {
-    const { reconnectOnError: asked, scripts, lazyConnect = false } = options;
+    const { reconnectOnError: asked, scripts } = options;
     // A write that may have run is never sent again.
     const reconnectOnError = asked && ((error: Error) => !isOfFailure(codeOf(error)) && asked(error));
-    super({ ...options, reconnectOnError, scripts: undefined, lazyConnect: true });
-    Object.assign(this.options, { scripts, lazyConnect });
+    super({ ...options, reconnectOnError, scripts: undefined });
+    Object.assign(this.options, { scripts });
     this.grammeConnector = connectors.get(this.options)!;
     this.grammeConnector.client = this as unknown as Redis;
     if (options.enableAutoPipelining) Object.setPrototypeOf(this, AUTO_PIPELINED);
     for (const [name, definition] of Object.entries(scripts ?? {})) this.defineCommand(name, definition);
-    if (!lazyConnect) this.connect().catch(ignore);
   }
 
   /** Gives errors their `code`, and keeps a command that nobody awaits from ending the process after a failure. */
