@@ -1,7 +1,8 @@
-// @isolation shared
+// @isolation process
 /** What `connect` does with each kind of command and of state when a connection is lost at an exact moment. */
 
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import type { TestContext } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { isNotConnectionError } from 'bullmq';
@@ -458,3 +459,21 @@ test("with the manual's client, a lock of redis-semaphore survives a refresh in 
   await mutex.release();
   assert.equal(await node.call('EXISTS', 'mutex:report'), 0);
 });
+
+longTest(
+  'writes after a stall of the program get their replies, although the node has stopped meanwhile',
+  async (t) => {
+    const [stopping, other] = await Promise.all([startNode(t, { mode: 'process' }), startNode(t, { mode: 'process' })]);
+    const relay = await Relay.start(t, other.port);
+    relay.goAway();
+    const redis = await open(t, [`${stopping.host}:${stopping.port}`, relay.host]);
+    await redis.ping();
+    relay.comeBack();
+    const pid = Number((await stopping.info('server')).get('process_id'));
+    process.kill(pid, 'SIGTERM');
+    const isOver = () => /\) Z /.test(readFileSync(`/proc/${pid}/stat`, 'latin1'));
+    do Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 700);
+    while (!isOver());
+    assert.deepEqual(await Promise.all([1, 2, 3].map(() => outcome(redis.incr('n')))), [1, 2, 3]);
+  },
+);

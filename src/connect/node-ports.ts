@@ -2,6 +2,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import dns from 'node:dns';
 import net from 'node:net';
+import { setImmediate as immediate } from 'node:timers';
 import tls from 'node:tls';
 import type { Address, Ports, Socket, SocketHandler, Timer } from './wire/ports.ts';
 
@@ -125,6 +126,11 @@ export class NodePorts implements Ports {
 
   soon(run: () => void): void {
     process.nextTick(run);
+  }
+
+  afterReading(run: () => void): void {
+    // The first may run before the event loop has polled again.
+    immediate(() => immediate(run));
   }
 
   after(ms: number, run: () => void): Timer {

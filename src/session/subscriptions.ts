@@ -10,6 +10,9 @@ export const KINDS: readonly Kind[] = [CHANNEL, PATTERN, SHARD];
 /** The sharded channel of `services/pubsub/program-writes.ts`. Only the `gramme` tool gets its messages. */
 export const PROGRAM_WRITES = '__gramme__:writes';
 
+/** A client listens to this channel while it is subscribed at two nodes, in order to move from one to the other. */
+export const MOVING = '__gramme__:moving';
+
 /** What one client is subscribed to, by kind. */
 export class Subscriptions {
   readonly names: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];

@@ -5,6 +5,8 @@ import { formatAddress } from '../../base/address.ts';
 
 /** The number of connections that may wait to be accepted, as in Redis. */
 const BACKLOG = 511;
+/** The system silently cuts a longer path. This is the limit of macOS, and Linux allows four bytes more. */
+const MAX_PATH_BYTES = 103;
 
 function listen(server: net.Server, where: net.ListenOptions, name: string): Promise<void> {
   return new Promise((resolve, reject) => {
@@ -24,6 +26,8 @@ export async function listenAtPort(server: net.Server, host: string, port: numbe
 
 /** Replaces the socket that a killed proxy has left behind, but no other file and no socket that is in use. */
 export async function listenAtPath(server: net.Server, path: string): Promise<string> {
+  if (Buffer.byteLength(path) > MAX_PATH_BYTES)
+    throw new Error(`the proxy can't listen at ${path}: the path of a socket may have ${MAX_PATH_BYTES} bytes`);
   if (fs.lstatSync(path, { throwIfNoEntry: false })?.isSocket() && (await isAbandoned(path))) fs.rmSync(path);
   await listen(server, { path }, path);
   return path;

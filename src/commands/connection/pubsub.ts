@@ -2,11 +2,16 @@
 
 import { RESERVED_CHANNEL } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
-import { CHANNEL, type Kind, PATTERN, PROGRAM_WRITES, SHARD } from '../../session/subscriptions.ts';
-import { replyInformed } from '../core/barrier-replies.ts';
+import { awaitPeerBarrier } from '../../services/keyspace/peer-barrier.ts';
+import { CHANNEL, type Kind, MOVING, PATTERN, PROGRAM_WRITES, SHARD } from '../../session/subscriptions.ts';
+import { informed, replyInformed } from '../core/barrier-replies.ts';
 import { type CommandContext, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { replyValue } from '../core/reply-values.ts';
+
+/** `PUBSUB NUMSUB` waits for at most this many ms for subscribers that are moving, and looks at this interval. */
+const MOVE_MS = 2000;
+const POLL_MS = 20;
 
 /** Confirms a subscription or its end. The confirmation is sent even if the client has turned replies off. */
 function tell(c: CommandContext, word: string, name: string | null, count: number): void {
@@ -57,7 +62,9 @@ const listChannels = (kind: Kind) => (c: CommandContext) => {
   const { channels } = c.server;
   const pattern = c.argv.argc > 2 ? c.argv.str(2) : null;
   replyInformed(c, (out) => {
-    const names = channels.names(kind).filter((name) => pattern === null || globMatch(pattern, name));
+    const names = channels
+      .names(kind)
+      .filter((name) => name !== MOVING && (pattern === null || globMatch(pattern, name)));
     replyValue(out, names);
   });
 };
@@ -65,11 +72,25 @@ const listChannels = (kind: Kind) => (c: CommandContext) => {
 const countSubscribers = (kind: Kind) => (c: CommandContext) => {
   const { channels } = c.server;
   const names = c.argv.strings(2);
-  replyInformed(c, (out) => {
+  const countNow = () => {
     const all = channels.subscriberCounts(kind, names);
-    const counts = names.flatMap((name, i) => [name, all[i]]);
-    replyValue(out, counts);
-  });
+    return names.flatMap((name, i) => [name, all[i]]);
+  };
+  const heard = c.whole === c.argv ? informed(c) : null;
+  if (heard === null) return replyValue(c.out, countNow());
+  const { cluster } = c.server.routing!;
+  const { clock } = c.server;
+  // A subscriber that is moving would count at both of its nodes.
+  const countAtRest = async () => {
+    const end = clock.monotonic() + MOVE_MS;
+    await heard;
+    while (channels.subscriberCounts(CHANNEL, [MOVING])[0] > 0 && clock.monotonic() < end) {
+      await cluster.sleep(POLL_MS);
+      await awaitPeerBarrier(cluster);
+    }
+    return countNow();
+  };
+  c.defer(countAtRest().then((counts) => (out) => replyValue(out, counts)));
 };
 
 function countPatterns(c: CommandContext): void {

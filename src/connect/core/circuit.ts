@@ -24,7 +24,7 @@ import { Receiver } from './receiver.ts';
 import { Request } from './request.ts';
 import { RequestQueue } from './request-queue.ts';
 import { RequestReader } from './request-reader.ts';
-import { isRefusal, restore } from './restore.ts';
+import { isRefusal, restore, unmark } from './restore.ts';
 import { Sender } from './sender.ts';
 import { Settings } from './settings.ts';
 import type { CircuitState } from './state.ts';
@@ -40,6 +40,7 @@ const OVERLAP_MS = 250;
 
 export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   readonly upstream: Upstream;
+  readonly party: Party;
   readonly ports: Ports;
   readonly options: CircuitOptions;
   readonly queue = new RequestQueue();
@@ -67,7 +68,6 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   /** The arguments of the call of `Front.onClose` that is due, or null. */
   private ending: [Error | null] | null = null;
   private readonly front: Front;
-  private readonly party: Party;
   private readonly choice: Choice;
   private readonly reader: RequestReader;
   private readonly sender: Sender;
@@ -139,10 +139,13 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   setPaused(isPaused: boolean): void {
     if (isPaused === this.isPaused) return;
     this.isPaused = isPaused;
-    for (const link of [this.link, this.overlap?.old]) {
-      if (isPaused) link?.socket.pause();
-      else link?.socket.resume();
-    }
+    this.regulate();
+  }
+
+  /** A subscriber's link that is being left is read to its end, because its node will not wait for a slow program. */
+  private regulate(): void {
+    const isLeft = this.move !== null && this.settings.isListening;
+    this.link?.setPaused(this.isPaused && this.link.phase === 'open' && !isLeft);
   }
 
   /**
@@ -187,9 +190,19 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   }
 
   private send(): void {
-    const { link } = this;
-    if (link?.phase !== 'open') return;
-    this.sender.send(link, this.move);
+    const { link, queue, party, ports } = this;
+    const { watch } = this.upstream;
+    const isMoving = this.hasOpened && (this.move !== null || link?.phase !== 'open');
+    party.lateSubscribers.update(this, isMoving, queue.subscribing > 0, ports);
+    if (link?.phase !== 'open' || link.hasWrittenBlind) return;
+    // If the node has closed during a stall, a second write would fail, and would destroy the socket with its goodbye.
+    if (this.sender.send(link, this.move) && watch.hasStalled) {
+      link.hasWrittenBlind = true;
+      watch.catchUp(() => {
+        link.hasWrittenBlind = false;
+        this.wake();
+      });
+    }
     if (this.hasHungUp && link.blocker !== null) link.hangUp();
   }
 
@@ -238,8 +251,11 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
       this.setTimer(this.ports.after(CHOOSE_MS, () => this.connect()));
       return;
     }
-    this.link = new Link(host, this.ports, this);
-    if (this.isPaused) this.link.socket.pause();
+    if (!host.isServing || host.dials.admits(this, !!this.overlap?.old)) this.link = new Link(host, this.ports, this);
+  }
+
+  onTurn(): void {
+    this.connect();
   }
 
   private setTimer(timer: Timer | null): void {
@@ -248,12 +264,12 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   }
 
   onLinkOpen(link: Link): void {
-    const { settings, upstream, tracking } = this;
-    link.phase = 'restoring';
+    const { settings, tracking } = this;
     if (this.hasOpened) link.loaded = new Set();
     const restoration = {
       settings,
-      scripts: upstream.scripts,
+      bytesOf: (request: Request) => this.sender.withScript(link, request) ?? request.bytes,
+      overlaps: !!this.overlap?.old,
       needsId: tracking.hasToldId,
       onDenied: (error: Error) => this.onGap(error),
     };
@@ -266,7 +282,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     if (link !== this.link) return;
     if (settings.login !== null) this.upstream.watch.offerLogin(settings.login);
     if (!overlap?.old) {
-      this.open(link);
+      unmark(link, () => this.open(link));
       return;
     }
     // Every node now knows of the new subscriptions. The old link still gets what was published before.
@@ -284,6 +300,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     link.watch = this.settings.watch;
     link.openedAt = this.ports.now();
     this.hasOpened = true;
+    this.regulate();
     this.tracking.wakeSenders();
     this.ports.soon(() => {
       if (link === this.link) this.front.onLink?.(link.host.address, reason);
@@ -315,6 +332,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     if (reason === (this.move?.reason ?? null)) return;
     this.move?.cancel();
     this.move = reason && new Move(reason, this, link, () => this.advance());
+    this.regulate();
     this.wake();
   }
 
@@ -324,6 +342,8 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     const overlaps = this.settings.subscribed > 0 && !this.settings.isMonitor && reason !== 'unwell';
     if (overlaps) {
       link.phase = 'leaving';
+      // Only a blocked command can lack its reply, which the old link gives before it closes, if at all.
+      link.isSettled = true;
       this.overlap = new Overlap(link);
     } else link.close();
     this.choice.startOver();
@@ -335,7 +355,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     const { link } = this;
     for (const message of overlap.end(this.ports.now())) this.output.pass(message);
     const isWhole = overlap.isComplete && old.error === null && link?.phase === 'overlapping';
-    if (link?.phase === 'overlapping') this.open(link);
+    if (link?.phase === 'overlapping') unmark(link, () => this.open(link));
     if (!isWhole) this.onGap(null);
   }
 
@@ -422,6 +442,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
       receiver.answerLocals();
     }
     queue.clear();
+    this.party.lateSubscribers.update(this, false, false, this.ports);
     this.wake();
   }
 }

@@ -7,7 +7,7 @@ import { NodeError, type Value } from '../wire/values.ts';
 import type { Request } from './request.ts';
 import type { WatchState } from './settings.ts';
 
-/** After this side has closed, the link reads for at most this many ms. */
+/** After this side has closed, the link ends when it has read nothing for this many ms. */
 const LINGER_MS = 1500;
 
 /** A hidden command that prepares a link. */
@@ -64,6 +64,12 @@ export class Link {
   blocker: Request | null = null;
   /** The SHA1s whose text this link has sent. It is null for a circuit's first link, where the program loads them. */
   loaded: Set<string> | null = null;
+  /** True if the link has told the nodes that its subscriber is moving. */
+  isMarked = false;
+  /** True if the link has been written to since its process last read its sockets after a stall. */
+  hasWrittenBlind = false;
+  private isPaused = false;
+  private reads = 0;
   private steps: readonly Step[] = [];
   private stepAt = 0;
   private afterSteps = () => {};
@@ -75,12 +81,17 @@ export class Link {
     this.ports = ports;
     this.heardAt = ports.now();
     host.links++;
+    host.dials.begin();
     const handler = {
       onOpen: () => {
-        if (this.phase !== 'closed') listener.onLinkOpen(this);
+        if (this.phase === 'closed') return;
+        this.phase = 'restoring';
+        host.dials.end();
+        listener.onLinkOpen(this);
       },
       onData: (chunk: Buffer) => {
         this.hasHeard = host.hasHeard = true;
+        this.reads++;
         if (this.phase !== 'closed') listener.onLinkData(this, chunk);
       },
       onClose: (error: Error | null) => {
@@ -112,13 +123,29 @@ export class Link {
   hangUp(): void {
     if (this.timer !== null || this.phase === 'closed') return;
     if (this.phase !== 'leaving') this.phase = 'ending';
-    this.timer = this.ports.after(LINGER_MS, () => this.close(new Error('the node has not closed the connection')));
+    this.linger();
     this.socket.end();
+  }
+
+  private linger(): void {
+    const { reads } = this;
+    this.timer = this.ports.after(LINGER_MS, () => {
+      if (this.reads > reads) this.linger();
+      else this.close(new Error('the node has not closed the connection'));
+    });
+  }
+
+  setPaused(isPaused: boolean): void {
+    if (isPaused === this.isPaused) return;
+    this.isPaused = isPaused;
+    if (isPaused) this.socket.pause();
+    else this.socket.resume();
   }
 
   /** Closes the link at once. Its listener is told later. */
   close(error: Error | null = null): void {
     if (this.phase === 'closed') return;
+    if (this.phase === 'dialing') this.host.dials.end();
     this.phase = 'closed';
     this.error = error;
     this.host.links--;

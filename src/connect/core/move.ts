@@ -36,7 +36,7 @@ export function reasonToMove(
   const { receiverHost } = tracking;
   if (receiverHost !== undefined)
     return receiverHost !== host && findings.good.includes(receiverHost) ? 'better' : null;
-  const wouldLose = link.watch === 'active' || settings.isMonitor || (blocker !== null && settings.subscribed > 0);
+  const wouldLose = link.watch === 'active' || settings.isMonitor;
   const isPinned = blocker !== null || settings.subscribed > 0 || tracking.isOn;
   if (wouldLose || (isPinned && !movesTogether) || home === undefined || home === host) return null;
   // Two hosts may lead to one node.
@@ -88,6 +88,8 @@ export class Move {
     const { link, reason, state } = this;
     if (link.phase !== 'open') return 'wait';
     if (state.ports.now() >= this.leaveBy) return 'hang up';
+    const isSubscriber = state.settings.subscribed > 0 && !state.settings.isMonitor && reason !== 'unwell';
+    if (link.blocker !== null && isSubscriber && state.queue.sentCount === 1) return 'leave';
     // A stopping node closes the link of a blocked command by itself.
     if (link.blocker !== null) return reason === 'stopping' || link.watch === 'active' ? 'wait' : 'hang up';
     return state.queue.sentCount === 0 && this.holdsRequests ? 'leave' : 'wait';

@@ -90,7 +90,11 @@ export class Receiver {
     else if (type === PUSH && word === 'id') link.messageId = String((decode(buf, start) as Value[])[1]);
     else if (MESSAGES.has(word)) this.onMessage(link, buf, start, end);
     else if (isMonitored || (type === PUSH && !CONFIRMATION.test(word))) output.pass(buf, start, end);
-    else if (link === this.state.link && !this.isTurnedAway(link, buf, start)) {
+    else if (link !== this.state.link && link.blocker !== null && link.blocker === queue.first) {
+      // A subscriber's old link has answered its blocked command.
+      queue.markSent();
+      this.complete(link.blocker, buf, start, end);
+    } else if (link === this.state.link && !this.isTurnedAway(link, buf, start)) {
       link.hasAnswered = true;
       if (link.hasSteps) link.onStepReply(decode(buf, start));
       else if (CONFIRMATION.test(word)) this.onConfirmation(request, word, buf, start, end);

@@ -9,6 +9,8 @@ const MAX_UNUSED = 4096;
 export class RequestQueue {
   /** The memory that the requests take, in bytes. */
   bytes = 0;
+  /** The number of requests that subscribe or unsubscribe. */
+  subscribing = 0;
   private list: (Request | undefined)[] = [];
   private head = 0;
   private sent = 0;
@@ -39,6 +41,7 @@ export class RequestQueue {
 
   push(request: Request): void {
     this.bytes += request.end - request.start + REQUEST_BYTES;
+    if (request.kind === 'subscribe') this.subscribing++;
     this.list.push(request);
   }
 
@@ -56,6 +59,7 @@ export class RequestQueue {
   shift(): void {
     const request = this.list[this.head]!;
     this.bytes -= request.end - request.start + REQUEST_BYTES;
+    if (request.kind === 'subscribe') this.subscribing--;
     this.list[this.head++] = undefined;
     if (this.head < this.list.length && (this.head <= MAX_UNUSED || 2 * this.head < this.list.length)) return;
     this.list = this.list.slice(this.head);
@@ -76,6 +80,6 @@ export class RequestQueue {
 
   clear(): void {
     this.list = [];
-    this.bytes = this.head = this.sent = 0;
+    this.bytes = this.head = this.sent = this.subscribing = 0;
   }
 }

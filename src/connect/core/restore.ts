@@ -3,11 +3,13 @@
 import { encode, fieldOf, NodeError, type Value, type Words } from '../wire/values.ts';
 import type { Link, Step } from './link.ts';
 import type { Request } from './request.ts';
-import type { Scripts } from './scripts.ts';
 import type { Settings } from './settings.ts';
 
 /** Asks a node for a goodbye and for the ids of messages. Any error in reply is ignored. */
 export const GREETING = ['CLIENT', 'CAPA', 'goodbye', 'message-ids'];
+
+/** While a link is subscribed to this channel, `PUBSUB NUMSUB` waits, because it would count the subscriber twice. */
+const MOVING = '__gramme__:moving';
 
 export const isRefusal = (reply: Value, code: string) => reply instanceof NodeError && reply.message.startsWith(code);
 
@@ -15,20 +17,12 @@ export function step(words: Words, accepts?: Step['accepts']): Step {
   return { bytes: encode(words), accepts };
 }
 
-/** Returns the request with the text of its script in place of the SHA1, if the link may lack that script. */
-export function withScript(link: Link, request: Request, scripts: Scripts): Buffer | null {
-  if (link.loaded === null || !request.name.startsWith('evalsha')) return null;
-  const sha = request.word(1);
-  const text = link.loaded.has(sha) ? undefined : scripts.textOf(sha);
-  if (text === undefined) return null;
-  // A queued script is loaded only if its transaction runs.
-  if (request.transaction === null) link.loaded.add(sha);
-  return encode([request.name.replace('sha', ''), text, ...request.words.slice(2)]);
-}
-
 export interface Restoration {
   readonly settings: Settings;
-  readonly scripts: Scripts;
+  /** Returns the bytes with which a queued command is sent again. */
+  bytesOf(request: Request): Buffer;
+  /** True if the subscriber's old link is still open. */
+  readonly overlaps: boolean;
   /** True if the program has been told its id, and may name it in a `REDIRECT`. */
   readonly needsId: boolean;
   /** Called for a subscription to which the user has lost the right. Any other failure may be one of this node. */
@@ -36,17 +30,22 @@ export interface Restoration {
 }
 
 export function restore(link: Link, restoration: Restoration, then: () => void): void {
-  const { settings, scripts } = restoration;
+  const { settings } = restoration;
   const { transaction } = settings;
   const queued = transaction?.phase === 'open' ? transaction.queued : null;
-  const steps = [...loginSteps(link, restoration), ...listeningSteps(restoration)];
+  const steps = [...loginSteps(link, restoration), ...listeningSteps(link, restoration)];
   if (queued !== null) steps.push(step(['MULTI']));
   // The queued commands leave only when `MULTI` is confirmed, or they might run at once. An error fails the `EXEC`.
   const again = (request: Request) => ({
-    bytes: withScript(link, request, scripts) ?? request.bytes,
+    bytes: restoration.bytesOf(request),
     accepts: () => true,
   });
   link.ask(steps, () => link.ask(queued?.map(again) ?? [], then));
+}
+
+/** Ends the restoration of a link, once any older link of its subscriber has closed. */
+export function unmark(link: Link, then: () => void): void {
+  link.ask(link.isMarked ? [step(['UNSUBSCRIBE', MOVING], () => true)] : [], then);
 }
 
 function loginSteps(link: Link, { settings, needsId }: Restoration): Step[] {
@@ -71,8 +70,9 @@ function loginSteps(link: Link, { settings, needsId }: Restoration): Step[] {
   return steps;
 }
 
-function listeningSteps({ settings, onDenied }: Restoration): Step[] {
-  const steps: Step[] = [];
+function listeningSteps(link: Link, { settings, overlaps, onDenied }: Restoration): Step[] {
+  link.isMarked = overlaps && settings.transaction === null && link.host.report?.saysGoodbye === true;
+  const steps = link.isMarked ? [step(['SUBSCRIBE', MOVING], () => true)] : [];
   for (const [command, names] of Object.entries(settings.subscriptions))
     for (const name of names) {
       const accepts = (reply: Value) => {

@@ -6,21 +6,23 @@ import { timeoutAt } from './command-kinds.ts';
 import type { Link } from './link.ts';
 import type { Move } from './move.ts';
 import { Request, type Transaction } from './request.ts';
-import { GREETING, withScript } from './restore.ts';
+import { GREETING } from './restore.ts';
 import type { CircuitState } from './state.ts';
 
 const DISCARD = encode(['DISCARD']);
 const BEFORE_GREETING = new Set(['auth', 'hello', 'reset', 'quit']);
 
 export class Sender {
+  /** True once the program has sent a script's text, which shows that its user may do so. */
+  usesEval = false;
   private readonly state: CircuitState;
 
   constructor(state: CircuitState) {
     this.state = state;
   }
 
-  /** Sends what may be sent now. Neighbours within one chunk leave as one piece. */
-  send(link: Link, move: Move | null): void {
+  /** Sends what may be sent now, and returns true if that is anything. Neighbours within one chunk leave as one piece. */
+  send(link: Link, move: Move | null): boolean {
     const { queue } = this.state;
     const pieces: Buffer[] = [];
     let buf: Buffer | null = null;
@@ -41,15 +43,17 @@ export class Sender {
       from = other === null ? request.start : 0;
       to = other === null ? request.end : other.length;
     }
-    if (buf === null) return;
+    if (buf === null) return false;
     pieces.push(to - from === buf.length ? buf : buf.subarray(from, to));
     link.socket.write(pieces);
+    return true;
   }
 
   private maySend(link: Link, request: Request, move: Move | null): boolean {
-    const { tracking, admission, queue } = this.state;
+    const { tracking, admission, queue, party } = this.state;
     if (link.blocker !== null || move?.holdsRequests || (tracking.isDue && tracking.mayResume)) return false;
     if (request.isLocal) return true;
+    if ((request.kind === 'write' || request.kind === 'exec') && party.lateSubscribers.holds(this.state)) return false;
     if (!admission.isAdmitted) {
       const refusal = admission.refusalOf(request);
       // A login may be under way.
@@ -71,15 +75,16 @@ export class Sender {
 
   /** Follows a request as it leaves, or as it is passed over. Returns the bytes to send in its place, or null. */
   noteSent(link: Link, request: Request): Buffer | null {
-    const { confirmations, tracking, upstream, admission } = this.state;
+    const { confirmations, tracking, admission } = this.state;
     const { kind, name, transaction } = request;
+    this.usesEval ||= name === 'eval' || name === 'eval_ro';
     if (transaction !== null) return this.noteInTransaction(link, request, transaction);
     link.isCaching = name === 'client|caching';
     if (kind === 'watch') link.watch = request.isLocal || link.watch === 'lost' ? 'lost' : 'active';
     else if (kind === 'unwatch' || name === 'reset') link.watch = 'none';
     if (request.isLocal) return null;
     if (kind === 'write') confirmations.noteWrite();
-    if (kind === 'read' || kind === 'write') return withScript(link, request, upstream.scripts);
+    if (kind === 'read' || kind === 'write') return this.withScript(link, request);
     if (kind === 'blocking') return this.noteBlocking(link, request);
     if (kind === 'wait' && !confirmations.admitWait(request)) request.answerLocally(LOST_WRITES);
     if (name === 'reset') {
@@ -89,9 +94,22 @@ export class Sender {
     return name === 'client|tracking' ? tracking.translate(request.words) : null;
   }
 
+  /** Returns the request with the text of its script in place of the SHA1, if the link may lack that script. */
+  withScript(link: Link, request: Request): Buffer | null {
+    if (link.loaded === null || !request.name.startsWith('evalsha')) return null;
+    // The nodes of a cluster share the scripts of `SCRIPT LOAD`, whose user may lack the right to `EVAL`.
+    if (!this.usesEval && link.host.report !== null) return null;
+    const sha = request.word(1);
+    const text = link.loaded.has(sha) ? undefined : this.state.upstream.scripts.textOf(sha);
+    if (text === undefined) return null;
+    // A queued script is loaded only if its transaction runs.
+    if (request.transaction === null) link.loaded.add(sha);
+    return encode([request.name.replace('sha', ''), text, ...request.words.slice(2)]);
+  }
+
   private noteInTransaction(link: Link, request: Request, transaction: Transaction): Buffer | null {
-    const { confirmations, settings, upstream } = this.state;
-    if (request !== transaction.last) return request.isLocal ? null : withScript(link, request, upstream.scripts);
+    const { confirmations, settings } = this.state;
+    if (request !== transaction.last) return request.isLocal ? null : this.withScript(link, request);
     const { watch } = link;
     link.watch = 'none';
     link.isCaching = false;

@@ -1,5 +1,6 @@
 /** The parts of a circuit that its sender and its receiver share. */
 
+import type { Party } from '../watch/choice.ts';
 import type { Ports } from '../wire/ports.ts';
 import type { Admission } from './admission.ts';
 import type { Confirmations } from './confirmations.ts';
@@ -14,6 +15,7 @@ import type { Upstream } from './upstream.ts';
 
 export interface CircuitState {
   readonly upstream: Upstream;
+  readonly party: Party;
   readonly ports: Ports;
   readonly options: CircuitOptions;
   readonly queue: RequestQueue;
@@ -24,4 +26,6 @@ export interface CircuitState {
   readonly confirmations: Confirmations;
   readonly link: Link | null;
   readonly overlap: Overlap | null;
+  /** Makes the circuit go on soon. */
+  wake(): void;
 }

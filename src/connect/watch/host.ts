@@ -1,6 +1,7 @@
 /** What the watch knows of one of its hosts, and the life of that host's probes. */
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports } from '../wire/ports.ts';
+import { Dials } from './dials.ts';
 import { Probe, type ProbeListener } from './probe.ts';
 import type { Known, Report } from './verdicts.ts';
 
@@ -34,6 +35,7 @@ export class Host implements Known, ProbeListener {
   unfitMs = 0;
   /** The number of links to this host. */
   links = 0;
+  readonly dials: Dials;
   /** True if one of those links has received anything since the last tick. */
   hasHeard = false;
   /** True until the present probe has had its first outcome. */
@@ -56,6 +58,7 @@ export class Host implements Known, ProbeListener {
 
   constructor(address: Address, ports: Ports, watch: HostListener) {
     this.address = address;
+    this.dials = new Dials((run) => ports.soon(run));
     this.ports = ports;
     this.watch = watch;
   }

@@ -15,6 +15,8 @@ const PROBE_MS = 200;
 /** A host gets a new probe this many ms after the last one has failed. */
 const REPROBE_MS = 500;
 const CALM_MS = 2000;
+/** This process has stalled if the watch has not run for this many ms. A stopping node gives a longer notice. */
+const STALL_MS = 3 * PROBE_MS;
 /** During an alarm this many hosts are probed, or else those in use and one more. */
 const ALARM_PROBES = 3;
 
@@ -44,6 +46,9 @@ export class Watch implements HostListener {
   private wanted: readonly Host[] = [];
   private timer: Timer | null = null;
   private tickedAt = 0;
+  /** When this process last read its sockets after a stall, and the calls that wait for the next time. */
+  private caughtUpAt = 0;
+  private afterCatchUp: (() => void)[] = [];
   private readonly watchers = new Set<Watcher>();
   private readonly ports: Ports;
 
@@ -76,6 +81,20 @@ export class Watch implements HostListener {
       host.stopProbe();
       host.failedAt = Math.min(host.failedAt, this.ports.now() - REPROBE_MS);
     }
+  }
+
+  /** True if this process has not read its sockets for so long that a node may have stopped unnoticed. */
+  get hasStalled(): boolean {
+    return this.ports.now() - Math.max(this.tickedAt, this.caughtUpAt) > STALL_MS;
+  }
+
+  /** Calls back when this process has read what has arrived during its stall. */
+  catchUp(then: () => void): void {
+    if (this.afterCatchUp.push(then) > 1) return;
+    this.ports.afterReading(() => {
+      this.caughtUpAt = this.ports.now();
+      for (const run of this.afterCatchUp.splice(0)) run();
+    });
   }
 
   /** Notes a login that works. The probes borrow it if their own is missing, or is refused. */

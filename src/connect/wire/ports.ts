@@ -38,6 +38,8 @@ export interface Ports {
   random(): number;
   /** Runs the function after the present call has returned, and before any I/O. */
   soon(run: () => void): void;
+  /** Runs the function after the sockets have been read. */
+  afterReading(run: () => void): void;
   after(ms: number, run: () => void): Timer;
   /** Runs periodic work that keeps no process alive. Each run follows the reading of what has arrived. */
   every(ms: number, run: () => void): Timer;

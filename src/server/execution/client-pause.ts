@@ -19,9 +19,11 @@ const RETURN_MS = 200;
 
 /**
  * Returns true if the command is exempt from a pause. CLIENT subcommands are exempt, so that an operator can always
- * inspect clients and end the pause. Another CLIENT PAUSE waits, as in Redis.
+ * inspect clients and end the pause. Another CLIENT PAUSE waits, as in Redis. A client whose probe waited would take the
+ * node for frozen.
  */
 function passes({ fullName }: Command): boolean {
+  if (fullName === 'dynamo|probe') return true;
   return fullName === 'client' || (fullName.startsWith('client|') && fullName !== 'client|pause');
 }
 

@@ -214,6 +214,8 @@ export class CommandStats {
   addMonitorLine(client: Client, command: Command, argv: Argv, from?: string): void {
     const isExec = command.name === BODY;
     if (!isExec && command.skipMonitor) return;
+    // `connect` and the proxy send this by themselves on every connection.
+    if (command.fullName === 'client|capa' && argv.is(2, 'GOODBYE')) return;
     const shown = isExec ? execAsSent(argv) : withoutSecrets(command, argv);
     this.queueLine(formatMonitorLine(this.context.now, client, shown, from));
   }

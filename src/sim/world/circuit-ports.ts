@@ -36,6 +36,10 @@ export class CircuitPorts implements Ports {
     this.time.endOfTick(run);
   }
 
+  afterReading(run: () => void): void {
+    this.time.after(1, run);
+  }
+
   after(ms: number, run: () => void): Timer {
     return this.time.after(ms, run);
   }

@@ -4,9 +4,10 @@ import assert from 'node:assert/strict';
 import { Circuit } from '../../../connect/core/circuit.ts';
 import { Upstream } from '../../../connect/core/upstream.ts';
 import { Party } from '../../../connect/watch/choice.ts';
+import { MAX_DIALS } from '../../../connect/watch/dials.ts';
 import { encode } from '../../../connect/wire/values.ts';
 import { CLIENT_PORT, type Machine, SimCluster } from '../../cluster.ts';
-import { bulkSeeds, laterTest, test, tiers } from '../../effort.ts';
+import { bulkSeeds, laterTest, longTest, test, tiers } from '../../effort.ts';
 import { CircuitPorts } from '../../world/circuit-ports.ts';
 import { ErrorReply, Push, type Resp, RespReader } from '../../world/resp-reader.ts';
 
@@ -234,3 +235,92 @@ laterTest(
     }
   },
 );
+
+/** Runs `step` every few ms while the programs' node stops. */
+async function duringStop(s: Stage, step: (n: number) => Promise<unknown>): Promise<void> {
+  let isOver = false;
+  const stopped = s.time.sleep(100).then(async () => {
+    await s.stop(s.node);
+    await s.time.sleep(500);
+    isOver = true;
+  });
+  for (let n = 0; !isOver; await s.time.sleep(10)) await step(n++);
+  await stopped;
+}
+
+for (const [name, check] of Object.entries({
+  async 'no message overtakes a subscription that another connection has sent before'(s: Stage, listener: Program) {
+    const [publisher, sent] = [s.program(), [] as string[]];
+    await duringStop(s, async (n) => {
+      void listener.send(`SUBSCRIBE c${n}`);
+      await s.time.sleep(10);
+      await publisher.send(`PUBLISH c${n} ${n}`);
+      sent.push(String(n));
+    });
+    assert.deepEqual(listener.messages, sent);
+  },
+  async 'a subscriber counts once'(s: Stage) {
+    const counter = s.program();
+    await duringStop(s, async () => assert.deepEqual(await counter.send('PUBSUB NUMSUB news'), [['news', 1]]));
+  },
+  async 'a subscriber that is blocked gets every message and every item'(s: Stage, listener: Program) {
+    const [publisher, sent, popped] = [s.program(), [] as string[], [] as string[]];
+    const pop = (): unknown =>
+      listener.send('BLPOP list 0').then(([reply]) => popped.push(String((reply as Resp[])[1])) && pop());
+    pop();
+    await duringStop(s, async (n) => {
+      await publisher.send(`PUBLISH news ${n}`, ...(n % 8 === 0 ? [`RPUSH list ${n}`] : []));
+      sent.push(String(n));
+    });
+    await s.time.sleep(100);
+    assert.deepEqual([listener.messages, popped], [sent, sent.filter((_, n) => n % 8 === 0)]);
+  },
+  async 'a subscriber that does not read gets every message'(s: Stage, listener: Program) {
+    const [publisher, sent] = [s.program(), [] as string[]];
+    listener.circuit.setPaused(true);
+    await duringStop(s, (n) => publisher.send(`PUBLISH news ${sent[sent.push(String(n)) - 1]}`));
+    listener.circuit.setPaused(false);
+    await s.time.sleep(100);
+    assert.deepEqual(listener.messages, sent);
+  },
+  async 'many subscribers dial a few at a time, and miss nothing'(s: Stage) {
+    const [publisher, all] = [s.program(), Array.from({ length: 3 * MAX_DIALS }, () => s.program())];
+    await Promise.all(all.map((program) => program.send('HELLO 3', 'SUBSCRIBE news')));
+    let [sent, most] = [0, 0];
+    const counting = s.ports.every(1, () => {
+      most = Math.max(most, all.filter(({ circuit }) => circuit.link?.phase === 'dialing').length);
+    });
+    await duringStop(s, (n) => (n % 10 > 0 ? Promise.resolve() : publisher.send(`PUBLISH news ${sent++}`)));
+    counting.cancel();
+    assert.ok(most <= MAX_DIALS, `${most} links have dialed at once`);
+    assert.deepEqual(new Set(all.map(({ messages }) => messages.length)), new Set([sent]));
+  },
+}))
+  longTest(`in a clean stop, ${name}`, async () => {
+    const s = new Stage(1, true);
+    await s.play(async () => {
+      await s.time.sleep(1000);
+      const listener = s.program();
+      await listener.send('HELLO 3', 'SUBSCRIBE news');
+      await check(s, listener);
+    });
+  });
+
+longTest('a write outlasts a CLIENT PAUSE that is longer than the timeout for silence', async () => {
+  const s = new Stage(1, true);
+  await s.play(async () => {
+    await s.time.sleep(1000);
+    assert.deepEqual(await s.program().send('CLIENT PAUSE 8000', 'INCR n'), ['OK', 1]);
+  });
+});
+
+longTest('a user without the right to EVAL runs a loaded script after a move', async () => {
+  const s = new Stage(1, true);
+  await s.play(async () => {
+    await s.time.sleep(1000);
+    const program = s.program();
+    const [, , sha] = await program.send('ACL SETUSER u on >p ~* +@all -eval', 'AUTH u p', 'SCRIPT LOAD return(7)');
+    await s.stop(s.node);
+    assert.deepEqual(await program.send(`EVALSHA ${sha} 0`), [7]);
+  });
+});
