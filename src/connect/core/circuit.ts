@@ -268,6 +268,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     if (this.hasOpened) link.loaded = new Set();
     const restoration = {
       settings,
+      scripts: this.upstream.scripts,
       bytesOf: (request: Request) => this.sender.withScript(link, request) ?? request.bytes,
       overlaps: !!this.overlap?.old,
       needsId: tracking.hasToldId,

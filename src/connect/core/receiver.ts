@@ -204,6 +204,7 @@ export class Receiver {
     const { name } = request;
     const id = name === 'client|id' ? reply : name === 'hello' ? fieldOf(reply, 'id') : null;
     if (typeof id === 'number') tracking.noteId(name, id, link);
+    if (name === 'script|load') settings.noteScript(String(reply));
     if (name === 'script|flush') upstream.scripts.clear();
     if (name === 'client|tracking' || name === 'reset') tracking.note(name === 'reset' ? null : request.words);
     if (request.kind !== 'setting' || name === 'client|tracking') return;
@@ -248,5 +249,5 @@ export class Receiver {
 
 /** Returns true if the request changes what a later link must be given. */
 function isNoted({ kind, name }: Request): boolean {
-  return kind === 'setting' || name === 'client|id' || name === 'script|flush';
+  return kind === 'setting' || name === 'client|id' || name === 'script|load' || name === 'script|flush';
 }

@@ -3,6 +3,7 @@
 import { encode, fieldOf, NodeError, type Value, type Words } from '../wire/values.ts';
 import type { Link, Step } from './link.ts';
 import type { Request } from './request.ts';
+import type { Scripts } from './scripts.ts';
 import type { Settings } from './settings.ts';
 
 /** Asks a node for a goodbye and for the ids of messages. Any error in reply is ignored. */
@@ -19,6 +20,7 @@ export function step(words: Words, accepts?: Step['accepts']): Step {
 
 export interface Restoration {
   readonly settings: Settings;
+  readonly scripts: Scripts;
   /** Returns the bytes with which a queued command is sent again. */
   bytesOf(request: Request): Buffer;
   /** True if the subscriber's old link is still open. */
@@ -48,7 +50,7 @@ export function unmark(link: Link, then: () => void): void {
   link.ask(link.isMarked ? [step(['UNSUBSCRIBE', MOVING], () => true)] : [], then);
 }
 
-function loginSteps(link: Link, { settings, needsId }: Restoration): Step[] {
+function loginSteps(link: Link, { settings, scripts, needsId }: Restoration): Step[] {
   const { login, protocol, lines } = settings;
   const noteId = (id: Value | undefined) => {
     if (typeof id === 'number') link.id = id;
@@ -67,6 +69,10 @@ function loginSteps(link: Link, { settings, needsId }: Restoration): Step[] {
     steps.push(step(GREETING, onReply));
   }
   for (const words of lines.values()) steps.push(step(words));
+  for (const sha of settings.scripts) {
+    const text = scripts.textOf(sha);
+    if (text !== undefined) steps.push(step(['SCRIPT', 'LOAD', text], () => true));
+  }
   return steps;
 }
 

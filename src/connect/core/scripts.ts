@@ -1,6 +1,7 @@
 /**
  * The scripts that the programs have sent. Many clients load a script once for each connection, and then rely on its
- * SHA1 for as long as that connection lasts. So a later link gets the script's text with its first use.
+ * SHA1 for as long as that connection lasts. So a later link gets the script's text again, in the way in which the
+ * program has sent it: by `SCRIPT LOAD`, or by `EVAL` in place of its first `EVALSHA`.
  */
 import { createHash } from 'node:crypto';
 

@@ -14,7 +14,7 @@ const BEFORE_GREETING = new Set(['auth', 'hello', 'reset', 'quit']);
 
 export class Sender {
   /** True once the program has sent a script's text, which shows that its user may do so. */
-  usesEval = false;
+  private usesEval = false;
   private readonly state: CircuitState;
 
   constructor(state: CircuitState) {
@@ -96,9 +96,7 @@ export class Sender {
 
   /** Returns the request with the text of its script in place of the SHA1, if the link may lack that script. */
   withScript(link: Link, request: Request): Buffer | null {
-    if (link.loaded === null || !request.name.startsWith('evalsha')) return null;
-    // The nodes of a cluster share the scripts of `SCRIPT LOAD`, whose user may lack the right to `EVAL`.
-    if (!this.usesEval && link.host.report !== null) return null;
+    if (link.loaded === null || !this.usesEval || !request.name.startsWith('evalsha')) return null;
     const sha = request.word(1);
     const text = link.loaded.has(sha) ? undefined : this.state.upstream.scripts.textOf(sha);
     if (text === undefined) return null;

@@ -14,6 +14,8 @@ export const INVALIDATIONS = '__redis__:invalidate';
 const ENTRY_BYTES = 80;
 /** Nodes ignore unknown capabilities, so a program could otherwise make the settings grow without a limit. */
 const MAX_LINES = 32;
+/** A new link loads at most this many of the program's scripts again. */
+const MAX_SCRIPTS = 256;
 
 const withUser = (login: Login | null | undefined) => (login?.length === 1 ? ['default', login[0]] : login);
 const isSame = (a: Login | null | undefined, b: Login) => JSON.stringify(withUser(a)) === JSON.stringify(withUser(b));
@@ -28,6 +30,8 @@ export class Settings {
     psubscribe: new Set(),
     ssubscribe: new Set(),
   };
+  /** The SHA1s of the scripts that the program has loaded with `SCRIPT LOAD`. */
+  readonly scripts = new Set<string>();
   subscribed = 0;
   subscribedBytes = 0;
   isMonitor = false;
@@ -66,6 +70,10 @@ export class Settings {
     else if (name === 'client|setinfo') this.lines.set(`${name} ${words[2].toLowerCase()}`, words);
     else if (name !== 'client|capa') this.lines.set(name, words);
     else if (this.lines.size < MAX_LINES) this.lines.set(`${name} ${words.slice(2).join(' ').toLowerCase()}`, words);
+  }
+
+  noteScript(sha: string): void {
+    if (this.scripts.size < MAX_SCRIPTS) this.scripts.add(sha);
   }
 
   private logIn(login: Login): void {

@@ -264,21 +264,26 @@ for (const [name, check] of Object.entries({
     await duringStop(s, async () => assert.deepEqual(await counter.send('PUBSUB NUMSUB news'), [['news', 1]]));
   },
   async 'a subscriber that is blocked gets every message and every item'(s: Stage, listener: Program) {
-    const [publisher, sent, popped] = [s.program(), [] as string[], [] as string[]];
+    const publisher = s.program();
+    const [sent, pushed, popped]: string[][] = [[], [], []];
     const pop = (): unknown =>
       listener.send('BLPOP list 0').then(([reply]) => popped.push(String((reply as Resp[])[1])) && pop());
     pop();
     await duringStop(s, async (n) => {
-      await publisher.send(`PUBLISH news ${n}`, ...(n % 8 === 0 ? [`RPUSH list ${n}`] : []));
+      await publisher.send(`PUBLISH news ${n}`);
+      // The item arrives while the subscriber has two links.
+      if (listener.circuit.overlap?.old && pushed.length === 0) await publisher.send(`RPUSH list ${pushed.push('1')}`);
       sent.push(String(n));
     });
     await s.time.sleep(100);
-    assert.deepEqual([listener.messages, popped], [sent, sent.filter((_, n) => n % 8 === 0)]);
+    assert.deepEqual([listener.messages, popped], [sent, ['1']]);
   },
   async 'a subscriber that does not read gets every message'(s: Stage, listener: Program) {
     const [publisher, sent] = [s.program(), [] as string[]];
     listener.circuit.setPaused(true);
     await duringStop(s, (n) => publisher.send(`PUBLISH news ${sent[sent.push(String(n)) - 1]}`));
+    await s.time.sleep(3000);
+    await publisher.send(`PUBLISH news ${sent[sent.push('last') - 1]}`);
     listener.circuit.setPaused(false);
     await s.time.sleep(100);
     assert.deepEqual(listener.messages, sent);
