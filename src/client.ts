@@ -13,6 +13,8 @@ export interface ConnectOptions extends Omit<RedisOptions, 'host' | 'path' | 'se
    * default is 6000. If a node that reaches a majority has lost it too, the client leaves within about a second.
    */
   silenceTimeout?: number;
+  /** With false, the client does not ask what has become of a write that has lost its node. That write is then in doubt. */
+  sessions?: boolean;
 }
 
 /** A key, a value, or a word of a command's options. */

@@ -11,6 +11,7 @@ import * as path from 'node:path';
 import type { TestContext } from 'node:test';
 import { promisify } from 'node:util';
 import { longTest } from '../../src/sim/effort.ts';
+import { hostsOf, open } from '../connect/clients.ts';
 import { NODE_FLAGS } from '../harness/child.ts';
 import { freshDirectory, removeDirectory } from '../harness/directories.ts';
 import type { ProcessNode } from '../harness/node.ts';
@@ -107,7 +108,8 @@ async function checkWrites(nodes: readonly ProcessNode[]): Promise<void> {
 
 longTest('nodes are upgraded one by one', { skip }, async (t) => {
   const command = [process.execPath, ...NODE_FLAGS, await buildOldServer(t)];
-  const cluster = await startNodes(t, { count: 3, mode: 'process', command });
+  const cluster = await startNodes(t, { count: 3, mode: 'process', command, directives: { 'write-min-nodes': 2 } });
+  const redis = await open(t, hostsOf(cluster.nodes));
   const upgrade = async (node: ProcessNode) => {
     await succeeds('may-stop', '--timeout', String(DEADLINE_MS / 1000), ...node.at);
     assert.equal(await node.terminate(), 0);
@@ -149,7 +151,17 @@ longTest('nodes are upgraded one by one', { skip }, async (t) => {
   const kept = await load(2, 'return 2');
   await upgrade(cluster.node(1));
   await checkMessages(cluster.nodes, 2);
+  await redis.del('nothing');
+  for (const node of cluster.nodes.slice(0, 2)) {
+    await assert.rejects(node.call('DYNAMO', 'SESSION'), /NOSESSION/);
+    assert.equal((await node.info('clients')).get('sessions'), '0');
+  }
   await upgrade(cluster.node(2));
+  await eventually(async () => {
+    await redis.del('nothing');
+    const infos = await Promise.all(cluster.nodes.map((node) => node.info('clients')));
+    assert.deepEqual(infos.map((info) => info.get('sessions')).sort(), ['0', '0', '1']);
+  });
   assert.deepEqual(await cluster.callAll('EVALSHA', kept, 0), [2, 2, 2]);
   await allCount(KEYS.length);
   await allAggregate('SORTBY 1 @f MAX 1 LIMIT 1 1', ['f', '11']);

@@ -1,5 +1,8 @@
 // @isolation process
-/** What `connect` does with each kind of command and of state when a connection is lost at an exact moment. */
+/**
+ * What `connect` does with each kind of command and of state when a connection without a session is lost at an exact
+ * moment. `sessions.test.ts` has the same with a session.
+ */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -28,7 +31,7 @@ async function setUp(t: TestContext, options: ConnectOptions = {}) {
   const redis = await open(
     t,
     relays.map(({ host }) => host),
-    options,
+    { sessions: false, ...options },
   );
   const cut = async (client: GrammeClient = redis) => {
     const ready = readyAgain(client);

@@ -15,6 +15,8 @@ export class Relay {
   losesReplies = false;
   /** True while nothing passes in either direction, on any connection. */
   isSilent = false;
+  /** True if a program's connection stays open when the server has closed its side. */
+  outlivesServer = false;
   private isAway = false;
   private readonly links = new Set<Link>();
 
@@ -73,6 +75,6 @@ export class Relay {
       this.links.delete(link);
       server.destroy();
     });
-    server.on('close', () => client.end());
+    server.on('close', () => (this.outlivesServer && !link.isProbe) || client.end());
   }
 }

@@ -40,9 +40,9 @@ export class Traffic {
   private readonly loops: Promise<void>[];
   private isOver = false;
 
-  constructor(scope: Scope, parent: GrammeClient) {
+  constructor(scope: Scope, parent: GrammeClient, ways = Object.keys(WAYS)) {
     atEnd(scope, () => (this.isOver = true));
-    this.loops = Object.keys(WAYS).map((name) => {
+    this.loops = ways.map((name) => {
       const options = { enableAutoPipelining: name === 'automatic', lazyConnect: true, enableOfflineQueue: false };
       return this.run(name, name === 'plain' ? parent : kept(scope, parent.duplicate(options)));
     });

@@ -98,6 +98,15 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         can't run it again, because its connection has sent a write after it.`,
     },
     {
+      title: 'A session is not available',
+      quotes: [
+        errors.SESSION_OVER,
+        'TRYAGAIN this node can not fence the session at the moment; ask another node',
+        'NOSESSION <reason>',
+      ],
+      advice: `Use another node. \`connect\` and the proxy do that by themselves.`,
+    },
+    {
       title: 'Many commands compete for the same keys',
       quotes: [errors.TOO_MANY_RERUNS, errors.KEYS_CONTENDED],
       advice: `Send the command again. If this happens often, give the keys one coordinator, with a \`{hash tag}\` or a

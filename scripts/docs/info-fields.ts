@@ -49,6 +49,19 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     ),
   },
   {
+    title: 'Sessions',
+    section: 'clients',
+    introduction: 'A node counts the verdicts that it has given, wherever their sessions were.',
+    fields: {
+      sessions: 'The connections that have a session.',
+      sessions_opened: 'The sessions since the start.',
+      verdicts_reply: 'The unanswered requests that had run, and got their replies.',
+      verdicts_again: 'Those that had not run, and were sent again.',
+      verdicts_skipped: 'Those that had not run, but were overtaken by a later write.',
+      verdicts_doubt: 'Those that stayed in doubt.',
+    },
+  },
+  {
     title: 'The heap',
     section: 'memory',
     introduction: 'Gramme adds one field to those of Redis.',

@@ -12,6 +12,8 @@ import * as groupRequests from '../../src/cluster/consensus/requests.ts';
 import * as voterDisks from '../../src/cluster/consensus/voter-disks.ts';
 import * as seeds from '../../src/cluster/discovery/seeds.ts';
 import * as handoff from '../../src/cluster/repair/hinted-handoff.ts';
+import * as fences from '../../src/cluster/replication/fences.ts';
+import * as replyCache from '../../src/cluster/replication/reply-cache.ts';
 import * as unacked from '../../src/cluster/replication/unacked-frames.ts';
 import * as bloomFilter from '../../src/commands/bloom/filter.ts';
 import * as bloomSettings from '../../src/commands/bloom/settings.ts';
@@ -23,6 +25,7 @@ import * as definitions from '../../src/commands/search/definitions.ts';
 import * as queries from '../../src/commands/search/queries.ts';
 import * as lcs from '../../src/commands/strings/lcs.ts';
 import { Config } from '../../src/config/config.ts';
+import * as resolution from '../../src/connect/core/resolution.ts';
 import * as bloomShape from '../../src/crdt/collections/bloom-shape.ts';
 import * as shape from '../../src/embed/shape.ts';
 import * as jsonPath from '../../src/json/path.ts';
@@ -428,6 +431,21 @@ const clusters = () => [
     of the key budget.`),
 ];
 
+const sessions = () => [
+  '## Sessions',
+  paragraph(`Beyond these limits, a request that has lost its node is in doubt. Each kind of record, and the kept replies
+    of each group, also takes at most ${share(plan.QUEUE_SHARE)} of the memory.`),
+  limitTable([
+    [
+      'records of ordinary writes',
+      `${size(replyCache.MAX_RING_BYTES.usual)}, for ${time(replyCache.REMEMBER_MS)}; ${size(replyCache.MAX_LARGE_BYTES.usual)} for replies above ${size(replyCache.SMALL_REPLY_BYTES.usual)}`,
+    ],
+    ['fences of lost sessions', `${count(fences.MAX_SESSION_FENCES)}, for ${time(fences.SESSION_FENCE_MS)}`],
+    ["a connection's unanswered requests", size(resolution.MAX_RESOLVED_BYTES)],
+    ['the wait for an answer about them', time(resolution.PATIENCE_MS)],
+  ]),
+];
+
 const tools = () => [
   '## Tools',
   list([
@@ -440,7 +458,7 @@ const tools = () => [
 ];
 
 export function limitsPage(): string {
-  const sections = [memory, residentMemory, connections, keys, scripts, modules, groups, clusters, tools];
+  const sections = [memory, residentMemory, connections, keys, scripts, modules, groups, clusters, sessions, tools];
   return pageOf('Limits', 'scripts/docs/limits-page.ts', [
     paragraph(`This page lists the limits that a client or an operator can meet. Beyond a limit, a command gets an
       error and changes nothing, unless the page says otherwise. KB and MB are powers of 1,024.

@@ -245,9 +245,8 @@ export class Reactions {
   }
 
   private sweep(now: number): void {
-    const { events, replyCache, hints, laggingPeers } = this.cluster;
+    const { events, hints, laggingPeers } = this.cluster;
     events.sweep.emit(now);
-    replyCache.sweep(now);
     if (now < this.nextHints) return;
     this.nextHints = now + HINTS_MS;
     hints.deliver(now);

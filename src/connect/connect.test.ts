@@ -61,6 +61,7 @@ function host(id: string, says: Partial<Report> = {}, known: Partial<Known> = {}
     lost: [],
     busy: [],
     saysGoodbye: true,
+    sessions: 2,
     ...says,
   };
   return { id, report, isServing: true, silentMs: 0, unfitMs: 0, ...known };

@@ -17,7 +17,7 @@ import type { Address } from './wire/ports.ts';
 /** A server that runs a script is silent for 5 s by default, and replies `BUSY` from then on. */
 const SILENCE_TIMEOUT_MS = 6000;
 
-export type Options = RedisOptions & { silenceTimeout?: number };
+export type Options = RedisOptions & { silenceTimeout?: number; sessions?: boolean };
 type Report = (event: string, error: Error) => void;
 
 /** The connector of each client, by its options, which are all that ioredis gives to a connector. */
@@ -67,6 +67,7 @@ export class CircuitConnector {
         patienceMs: 0,
         silenceMs: options.silenceTimeout ?? SILENCE_TIMEOUT_MS,
         resends: options.autoResendUnfulfilledCommands !== false,
+        sessions: options.sessions !== false,
         afterGap: options.autoResubscribe === false ? 'forget' : 'resubscribe',
         maxRequestBytes: Number.POSITIVE_INFINITY,
         maxPendingBytes: Number.POSITIVE_INFINITY,
@@ -107,11 +108,13 @@ export class CircuitConnector {
           stream.emit(options.tls ? 'secureConnect' : 'connect');
         }
       },
-      onLoss: (doubts) => {
+      onLoss: () => {
         tell('close');
         tell('reconnecting', 0);
         tell('connecting');
-        if (doubts > 0 && !streamOf().isEnded) this.reportError(doubtsError(doubts));
+      },
+      onDoubts: (count) => {
+        if (!streamOf().isEnded) this.reportError(doubtsError(count));
       },
       onInvalidate: () => void this.client.emit('invalidate', null),
       onWarning: (error) => this.reportError(Object.assign(error, { code: codeOf(error) })),

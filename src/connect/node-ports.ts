@@ -120,6 +120,10 @@ export class NodePorts implements Ports {
     return performance.now();
   }
 
+  wall(): number {
+    return Date.now();
+  }
+
   random(): number {
     return Math.random();
   }

@@ -97,7 +97,25 @@ export interface Roles {
   onEcho(client: Client, text: string): Promise<void> | null;
 }
 
+/** What has become of a request of a session: its reply as RESP, or why it has none. */
+export type Verdict = Buffer | 'AGAIN' | 'SKIPPED' | 'DOUBT';
+
+/** The sessions of clients (`server/sessions`). */
+export interface SessionService {
+  /** Which keys a new session would cover: 0 for none, 1 for those of groups, and 2 for all. */
+  readonly coverage: number;
+  /** The sessions that are open, those since the start, and the memory of all records. */
+  readonly stats: { readonly open: number; readonly opened: number; readonly bytes: number };
+  /** The number of requests that have had each verdict at this node. */
+  readonly verdicts: Readonly<Record<'reply' | 'again' | 'skipped' | 'doubt', number>>;
+  /** Opens a session on the client's connection, and returns its token. */
+  open(client: Client): string;
+  /** @param ageMs how long ago the request with the number `first` was sent */
+  resolve(client: Client, token: string, first: number, ageMs: number, requests: readonly Buffer[]): Promise<Verdict[]>;
+}
+
 export interface Server extends Meters, BasicPorts {
+  readonly sessions: SessionService;
   /** Null on a node without peers or without `sentinel-port`. */
   readonly election: Election | null;
   /** Null if `election` is null. */

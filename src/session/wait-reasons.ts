@@ -15,6 +15,7 @@ export const WAIT_REASONS = {
   held_key: 'a `SORT` that needs their key unchanged',
   moving_keys: 'their keys to move into or out of a key group',
   start: 'this node to serve, after its start or a stall',
+  session: 'a majority to confirm that their session is not fenced',
   stop: 'the end of their connection, because this node is stopping',
   earlier_commands: 'the earlier commands of their connection',
   quorum_read: 'a read of their keys from other replicas',

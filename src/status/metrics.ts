@@ -67,6 +67,15 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     metrics.counter(`gramme_${name}_total`, help, read);
 
   gauge('connected_clients', 'Connections of clients.', () => server.clients.size);
+  gauge('sessions', 'Connections that have a session.', () => server.sessions.stats.open);
+  counter('sessions_opened', 'Sessions that clients have opened.', () => server.sessions.stats.opened);
+  gauge('records_bytes', 'Memory of the recorded replies, receipts and fences.', () => server.sessions.stats.bytes);
+  metrics.counters(
+    'gramme_session_verdicts_total',
+    'Unanswered requests that DYNAMO RESOLVE has judged at this node: reply, again, skipped or doubt.',
+    ['verdict'],
+    () => Object.entries(server.sessions.verdicts).map(([verdict, value]) => ({ labels: { verdict }, value })),
+  );
   counter('commands', 'Commands that clients have sent, and that other nodes have forwarded.', () => stats.commands);
   counter('writes', 'Writes of keys, those that came from other nodes included.', () => keys.stats.events);
   metrics.counters(

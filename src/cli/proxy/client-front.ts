@@ -119,8 +119,8 @@ export class Client implements Front {
     this.owner.onLink(address, reason);
   }
 
-  onLoss(doubts: number): void {
-    this.owner.onDoubts(doubts);
+  onDoubts(count: number): void {
+    this.owner.onDoubts(count);
   }
 
   onWarning(error: Error): void {

@@ -18,6 +18,7 @@ export interface ProxyOptions {
   waitMs: number;
   silenceMs: number;
   resubscribe?: boolean;
+  sessions: boolean;
   maxClients: number;
   maxRequestBytes: number;
   maxPendingBytes: number;
@@ -59,6 +60,7 @@ export function addOptions(command: Command, numberFrom: NumberFrom): Command {
     .option('--wait-ms <ms>', 'how long a client is held without a node', numberFrom(0), 30_000)
     .option('--silence-ms <ms>', 'how long a node may be silent', numberFrom(1), 6000)
     .option('--resubscribe', 'keep a subscriber that may have missed messages')
+    .option('--no-sessions', 'leave every write in doubt that has lost its node')
     .option('--max-clients <n>', 'further connections are refused', numberFrom(1), 10_000)
     .option('--max-request-bytes <n>', 'a longer request closes its client', bytes, 513 * MB)
     .option('--max-pending-bytes <n>', 'more unanswered requests pause their client', bytes, 16 * MB)

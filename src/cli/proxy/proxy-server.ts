@@ -69,6 +69,7 @@ export class ProxyServer implements Owner {
       patienceMs: options.waitMs,
       silenceMs: options.silenceMs,
       resends: true,
+      sessions: options.sessions,
       afterGap: options.resubscribe ? 'resubscribe' : 'close',
       maxRequestBytes: options.maxRequestBytes,
       maxPendingBytes: options.maxPendingBytes,

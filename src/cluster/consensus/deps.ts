@@ -41,6 +41,8 @@ export interface GroupDeps {
    * Is called when a group's route changes, for example because the group has a new coordinator or has lost its own.
    */
   onRouteChange: () => void;
+  /** The most memory for the receipts of all groups together, in bytes. */
+  receiptBytes: number;
 }
 
 /**

@@ -30,7 +30,13 @@ class History {
 }
 
 test('a command is found by its process and number, and only its own connection overtakes it', () => {
-  const [log, table] = [new History(), new ReceiptTable()];
+  const [log, table] = [
+    new History(),
+    new ReceiptTable(
+      () => 0,
+      () => Infinity,
+    ),
+  ];
   log.decide(table, entryOf([receiptOf(5)]), entryOf([]), entryOf([receiptOf(6, 0)]), { kind: 'floors', floors: [] });
   assert.deepEqual(table.find(receiptOf(5), 1, 0), receiptOf(5));
   assert.equal(table.find(receiptOf(4), 1, 0), 'overtaken');
@@ -39,7 +45,13 @@ test('a command is found by its process and number, and only its own connection 
 });
 
 test('old receipts are evicted, and then only later commands can be proved absent', () => {
-  const [log, table] = [new History(), new ReceiptTable()];
+  const [log, table] = [
+    new History(),
+    new ReceiptTable(
+      () => 0,
+      () => Infinity,
+    ),
+  ];
   log.decide(table, entryOf([receiptOf(1)]));
   table.sweep(KEEP_RECEIPTS_MS + 1);
   assert.equal(table.bytes, 0);
@@ -55,7 +67,13 @@ scaledTest('whatever happens to the log, the table stays within its size and tel
   const property = fc.property(
     fc.array(fc.constantFrom('decide', 'propose', ...STEPS), { size: 'medium' }),
     (steps) => {
-      const [log, table] = [new History(), new ReceiptTable()];
+      const [log, table] = [
+        new History(),
+        new ReceiptTable(
+          () => 0,
+          () => Infinity,
+        ),
+      ];
       /** The log index of each command's entry, or null if the entry was dropped. */
       const places = new Map<number, { configuration: number; index: number } | null>();
       let now = 0;

@@ -1,11 +1,12 @@
 /**
- * The deduplication table of a key group. A *receipt* records the id and the reply of a forwarded command, and travels
- * with the command's log entry. Every voter keeps recent receipts in memory, because entries leave the log within a
+ * The deduplication table of a key group. A *receipt* records the id and the reply of a command that was forwarded or
+ * belongs to a session, and travels with the command's log entry. Every voter keeps recent receipts in memory, because entries leave the log within a
  * second and a new coordinator must still recognise a command that is sent again. The table does no I/O.
  *
  * A missing receipt proves that a command left no entry only where the table has no gap. The table therefore tracks the
  * log index after which it is complete. That index moves forward on a restart, on an eviction, when entries were
  * settled without this voter, and when an entry's receipts are unknown. A new configuration begins with an empty table.
+ * A client knows no index, so the table also tracks the time since which it is complete.
  */
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
@@ -25,6 +26,8 @@ type LogView = Pick<GroupLog, 'head' | 'decided' | 'entryAt'>;
 interface Row {
   readonly index: number;
   readonly addedAt: number;
+  /** A monotonic time at which the entry existed. */
+  readonly seenAt: number;
   readonly receipts: readonly Receipt[];
 }
 
@@ -45,8 +48,18 @@ interface Sender {
  */
 export type Missing = 'absent' | 'overtaken' | 'unknown';
 
+/** A decided receipt of a session. A *rider* is that of a command which has written nothing. */
+export interface Found {
+  readonly receipt: Receipt;
+  readonly isRider: boolean;
+  /** The table lacks no later entry if it is complete since this monotonic time. */
+  readonly seenAt: number;
+}
+
 export class ReceiptTable {
   bytes = 0;
+  /** The table lacks no receipt of a command that has run after this monotonic time. */
+  completeSince = Number.POSITIVE_INFINITY;
   private configurationNumber = -1;
   /** The table has the receipts of all entries after index `completeAfter`, up to index `last`. */
   private completeAfter = 0;
@@ -59,16 +72,26 @@ export class ReceiptTable {
   /** The lookup index. Only a failover needs lookups, so the first lookup builds it. */
   private index: { senders: Map<number, Sender>; builtAt: number } | null = null;
   private now = 0;
+  private readonly monotonic: () => number;
+  private readonly maxBytes: () => number;
+
+  /** @param maxBytes lowers `MAX_TABLE_BYTES` on a node with little memory */
+  constructor(monotonic: () => number, maxBytes: () => number) {
+    this.monotonic = monotonic;
+    this.maxBytes = maxBytes;
+  }
 
   /** Adds the receipts of the log's entries up to index `upTo`. Only a coordinator passes an undecided index. */
   follow(log: LogView, upTo: number): void {
     const { configuration, first } = log.head;
     if (configuration.n !== this.configurationNumber || this.last < first - 1) this.restart(configuration.n, first - 1);
+    const seenAt = this.last < upTo ? this.monotonic() : 0;
     while (this.last < upTo) {
       const entry = log.entryAt(++this.last);
       if (entry.kind !== 'records') continue;
-      if (entry.receipts === undefined) this.completeAfter = Math.max(this.completeAfter, this.last);
-      else if (entry.receipts.length > 0) this.add({ index: this.last, addedAt: this.now, receipts: entry.receipts });
+      const { receipts } = entry;
+      if (receipts === undefined) this.noteGap(this.last, seenAt);
+      else if (receipts.length > 0) this.add({ index: this.last, addedAt: this.now, seenAt, receipts });
     }
     this.decided = Math.min(log.decided, this.last);
   }
@@ -105,6 +128,19 @@ export class ReceiptTable {
     return isOvertaken ? 'overtaken' : 'absent';
   }
 
+  /** Returns a session's receipts from the sequence number `from` on. Those from before the time `since` may be left out. */
+  ofSession(tag: number, serial: number, from: number, since: number): Found[] {
+    const found: Found[] = [];
+    for (let i = this.rows.length - 1; i >= this.evicted && this.rows[i]!.seenAt >= since; i--) {
+      const { index, receipts, seenAt } = this.rows[i]!;
+      if (index > this.decided) continue;
+      for (const receipt of receipts)
+        if (receipt.connection === serial && receipt.tag === tag && receipt.sequence >= from)
+          found.push({ receipt, isRider: receipt !== receipts.at(-1), seenAt });
+    }
+    return found.reverse();
+  }
+
   /** Sets the current time, and discards the receipts and the lookup index that are too old. */
   sweep(now: number): void {
     this.now = now;
@@ -115,6 +151,7 @@ export class ReceiptTable {
   private restart(configurationNumber: number, after: number): void {
     this.configurationNumber = configurationNumber;
     this.completeAfter = this.last = this.decided = after;
+    this.completeSince = this.monotonic();
     this.rows = [];
     this.bytes = this.evicted = 0;
     this.index = null;
@@ -124,7 +161,8 @@ export class ReceiptTable {
     this.rows.push(row);
     this.bytes += bytesOfReceipts(row.receipts);
     if (this.index !== null) this.addToIndex(row);
-    while (MAX_TABLE_BYTES.isExceededBy(this.bytes)) this.evict();
+    const maxBytes = Math.min(MAX_TABLE_BYTES.value, this.maxBytes());
+    while (MAX_TABLE_BYTES.countIf(this.bytes > maxBytes)) this.evict();
   }
 
   private addToIndex({ receipts }: Row): void {
@@ -138,11 +176,16 @@ export class ReceiptTable {
     }
   }
 
+  private noteGap(index: number, seenAt: number): void {
+    this.completeAfter = Math.max(this.completeAfter, index);
+    this.completeSince = Math.max(this.completeSince, seenAt);
+  }
+
   private evict(): void {
-    const { index, receipts } = this.rows[this.evicted]!;
+    const { index, seenAt, receipts } = this.rows[this.evicted]!;
     this.rows[this.evicted++] = null;
     this.bytes -= bytesOfReceipts(receipts);
-    this.completeAfter = Math.max(this.completeAfter, index);
+    this.noteGap(index, seenAt);
     if (2 * this.evicted >= this.rows.length) [this.rows, this.evicted] = [this.rows.slice(this.evicted), 0];
   }
 }

@@ -18,7 +18,7 @@ import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { GroupLog } from './log.ts';
 import { bytesOfReceipts, type CommandId, type Receipt } from './protocol.ts';
-import { type Missing, ReceiptTable } from './receipt-table.ts';
+import type { Missing, ReceiptTable } from './receipt-table.ts';
 
 /** The size of the longest reply that a receipt records. It also limits the total size of the riders on one entry. */
 export const MAX_RECEIPT_BYTES = tunable('group-receipt-bytes', 1024 * 1024, 16);
@@ -58,7 +58,7 @@ export type Verdict = Receipt | Missing | 'stale';
 const connectionOf = ({ tag, connection }: CommandId) => `${tag}:${connection}`;
 
 export class Requests {
-  readonly table = new ReceiptTable();
+  readonly table: ReceiptTable;
   private readonly log: GroupLog;
   /** For each forwarding process, by its tag: the `number` of its latest repeat under the present ballot. */
   private readonly latestRepeats = new Map<number, number>();
@@ -68,7 +68,8 @@ export class Requests {
    */
   private readonly riders = new Map<string, Receipt[]>();
 
-  constructor(log: GroupLog) {
+  constructor(log: GroupLog, table: ReceiptTable) {
+    this.table = table;
     this.log = log;
   }
 

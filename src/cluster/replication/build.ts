@@ -16,6 +16,7 @@ import type { Ring } from '../membership/ring-state.ts';
 import type { Readiness } from '../readiness/readiness.ts';
 import { ColdKeys } from './cold-keys.ts';
 import { FanOut } from './fan-out.ts';
+import { Fences } from './fences.ts';
 import { KeyFetcher } from './key-fetcher.ts';
 import { MajorityKeys } from './majority-keys.ts';
 import { ReadCoordinator } from './read-coordinator.ts';
@@ -58,7 +59,8 @@ export function buildReplication(deps: Deps) {
   const { self } = peers;
   const placeOf = (db: number, key: string) => store.placeOf(keys.databases[db], key);
   const uncommitted = new UncommittedWrites((slot) => (keys.groups.isEmpty ? undefined : deps.undecidedWritesOf(slot)));
-  const replyCache = new ReplyCache(options.queueBytes);
+  const replyCache = new ReplyCache(() => clock.monotonic(), options.queueBytes);
+  const fences = new Fences(() => clock.monotonic(), options.queueBytes, store.identity.session === 1);
 
   const onNewerState = ({ slot }: KeyPlace) => void deps.otherSites().onLateWrite(keys.partitionOf(slot));
   const stateTransfer = new StateTransfer({ store, clock, log, uncommitted, onNewerState });
@@ -102,6 +104,7 @@ export function buildReplication(deps: Deps) {
     store,
     log,
     replyCache,
+    fences,
     events: {
       addHint,
       onPiggybackedReply: (peer, tag, id, buf, start, end) =>
@@ -126,6 +129,7 @@ export function buildReplication(deps: Deps) {
   return {
     uncommitted,
     replyCache,
+    fences,
     stateTransfer,
     fetcher,
     reads,

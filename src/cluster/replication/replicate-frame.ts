@@ -8,12 +8,14 @@
  *
  *     a write          with OP_HINT, a string: the id of the home replica
  *                      with OP_REQUEST: u32 tag and u53 number of the forwarded command, and a string with its reply
+ *                      for a session's command: `SESSION_TAG`, its mark, and a string with u32 tag, u32 serial and reply
  *                      the basis (`readBasis`), and the journal record
  *     OP_COMPARE       u8 db, string key, u53 hash of the context
  *     OP_BASE          u8 db, string key, context
  *     OP_ATTACHMENT    a string with the changed libraries, as entries of TELL_INDEXES
  */
-import type { ByteReader } from '../../base/bytes.ts';
+
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { Context } from '../../causality/context.ts';
 import { type Basis, SAID_BY_RECORD } from '../../store/write/replica-check.ts';
 import {
@@ -28,8 +30,24 @@ import {
   OP_WRITE_AFTER,
   OP_WRITE_UPON,
 } from '../bus/messages.ts';
+import type { RequestName } from './reply-cache.ts';
 
-/** Skips the tag, id and reply of the forwarded command that made a write. */
+/** Stands in place of the tag if a write is named by its session. No process has this tag. */
+export const SESSION_TAG = 0;
+const SESSION_BYTES = 8;
+
+export function writeRequest(w: ByteWriter, { tag, serial, id, reply }: RequestName): void {
+  w.u32(serial === 0 ? tag : SESSION_TAG);
+  w.u53(id);
+  w.varint(reply.length + (serial === 0 ? 0 : SESSION_BYTES));
+  if (serial !== 0) {
+    w.u32(tag);
+    w.u32(serial);
+  }
+  w.bytes(reply);
+}
+
+/** Skips the name and the reply of the command that made a write. */
 export function skipRequest(r: ByteReader): void {
   r.pos += 11;
   const n = r.varint();

@@ -2,7 +2,8 @@
 /** Tests that the cache keeps the bytes of replies, whether it copies them or shares a buffer, within its memory. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ReplyCache, replyBytes, UNSURE } from './reply-cache.ts';
+import { Fences, MIN_SESSION_FENCE_MS, SESSION_FENCE_MS } from './fences.ts';
+import { FINAL, REMEMBER_MS, ReplyCache, replyBytes, TAKEN, UNSURE } from './reply-cache.ts';
 
 const bytesOf = (reply: string) => replyBytes(Buffer.from(`:7${reply}\r\n`, 'latin1'), 2, 2 + reply.length);
 
@@ -16,13 +17,46 @@ test('small integer replies share one buffer', () => {
   assert.equal(bytesOf(':1\r\n'), bytesOf(':1\r\n'));
 });
 
-test('many replies of moderate size stay within the memory of the cache', () => {
-  const [maxBytes, reply] = [2 ** 20, Buffer.alloc(1000)];
-  const cache = new ReplyCache(maxBytes);
-  const ids = Array.from({ length: 5000 }, (_, i) => i + 1);
-  for (const id of ids) cache.record(7, id, reply);
-  const kept = ids.filter((id) => cache.get(7, id) === reply);
-  assert.ok(kept.length * reply.length <= maxBytes, `${kept.length} replies are kept`);
-  assert.deepEqual(kept.slice(-900), ids.slice(-900));
-  assert.equal(cache.get(7, 1), UNSURE);
+const MB = 2 ** 20;
+
+test('the cache stays within its memory, and lacks no record since the time that it names', () => {
+  let now = 0;
+  const cache = new ReplyCache(() => now, MB);
+  for (now = 1; now <= 5000; now++) {
+    cache.record(7, now % 2, now, TAKEN, Buffer.alloc(1000, now));
+    if (now % 100 === 0) cache.sweep();
+  }
+  assert.ok(cache.bytes <= MB, `the cache has ${cache.bytes} bytes`);
+  const kept = [...cache.find(7, 0, 0), ...cache.find(7, 1, 0)].sort((a, b) => a.id - b.id);
+  assert.ok(kept.length > 900 && kept[0].id <= cache.completeSince + 1, `the first of ${kept.length} is ${kept[0].id}`);
+  for (const [i, { id, at, reply }] of kept.entries())
+    assert.deepEqual([id, at <= id, reply], [kept[0].id + i, true, Buffer.alloc(1000, id)]);
+  assert.deepEqual([cache.find(8, 0, 0), cache.find(7, 2, 0), cache.find(7, 0, 5001)], [[], [], []]);
+  now += REMEMBER_MS + 1;
+  cache.sweep();
+  assert.deepEqual([cache.bytes, cache.completeSince], [0, 5000]);
+});
+
+test('large replies evict only the replies of other large ones', () => {
+  const cache = new ReplyCache(() => 0, MB);
+  const replies = [Buffer.from(':1\r\n'), ...[1, 2, 3].map((n) => Buffer.alloc(MB / 2, n))];
+  for (const [id, reply] of replies.entries()) cache.record(7, 1, id, FINAL, reply);
+  assert.deepEqual(
+    cache.find(7, 1, 0).map(({ reply }) => reply),
+    replies.with(1, UNSURE),
+  );
+});
+
+test('a full table of fences refuses a further one, and drops none that is young', () => {
+  let now = 0;
+  const fences = new Fences(() => now, 200, true);
+  assert.deepEqual(
+    [1, 2, 3, 1].map((serial) => fences.addSession(7, serial)),
+    [true, true, false, true],
+  );
+  now += MIN_SESSION_FENCE_MS + 1;
+  assert.deepEqual([fences.completeSince, fences.addSession(7, 3), fences.completeSince], [-Infinity, true, 0]);
+  now += SESSION_FENCE_MS - 1;
+  fences.sweep();
+  assert.deepEqual([...fences.sessionsOf(7)], [3]);
 });

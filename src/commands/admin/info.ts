@@ -113,6 +113,9 @@ function clientsSection({ server, now }: CommandContext): Fields {
     ['paused_reason', pausedMs === 0 ? 'none' : 'client_pause'],
     ['paused_actions', pausedMs === 0 ? 'none' : writesOnly ? 'write' : 'all'],
     ['paused_timeout_milliseconds', pausedMs],
+    ['sessions', server.sessions.stats.open],
+    ['sessions_opened', server.sessions.stats.opened],
+    ...Object.entries(server.sessions.verdicts).map(([kind, count]): Fields[number] => [`verdicts_${kind}`, count]),
     ...Object.entries(server.stats.waiting).map(([reason, count]): Fields[number] => [`waiting_${reason}`, count]),
   ];
 }

@@ -23,6 +23,7 @@ function probe({ server, out }: CommandContext): void {
     lost: members.filter((id) => !cluster!.peers.isHealthy(id) && cluster!.deadLinks.relayTo(id) === undefined),
     busy: members.filter((id) => cluster!.peers.byId.get(id)?.isBusy),
     capa: ['goodbye', 'message-ids'],
+    sessions: server.sessions.coverage,
   });
 }
 
@@ -33,6 +34,6 @@ export const probeSubcommand: CommandSpec = dynamoCommand({
   flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy', 'skip_monitor'],
   complexity: 'O(N) where N is the number of nodes.',
   summary:
-    'Tells a client whether this node is fit, which node it should use, which are stopping, lost or busy, and which words of CLIENT CAPA have an effect.',
+    'Tells a client whether this node is fit, which node it should use, which are stopping, lost or busy, which words of CLIENT CAPA have an effect, and what a session covers.',
   handler: probe,
 });

@@ -20,7 +20,7 @@ const DENIED = errorReply(
   'DENIED The proxy serves a client on another machine only after a login, and the default user of the nodes has no password',
 );
 
-const isLogin = (request: Request) =>
+export const isLogin = (request: Request) =>
   request.name === 'auth' || (request.name === 'hello' && request.words.slice(2).some((word) => /^auth$/i.test(word)));
 
 export class Admission {

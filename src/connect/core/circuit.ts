@@ -3,7 +3,7 @@
  * Redis that does not go away (docs/internals/CLIENT.md). It takes and gives only bytes of RESP.
  *
  *     choosing -> dialing -> restoring -> open -> moving (waits for replies) -> choosing
- *                                           \-> lost (decides each request)  -> choosing, or closed without a node
+ *                                           \-> lost (decides each request, or asks the next node) -> choosing, or closed
  *
  * This file leads a circuit from one link to the next. Each request is kept until its reply has been passed on.
  */
@@ -24,12 +24,13 @@ import { Receiver } from './receiver.ts';
 import { Request } from './request.ts';
 import { RequestQueue } from './request-queue.ts';
 import { RequestReader } from './request-reader.ts';
+import { Resolution } from './resolution.ts';
 import { isRefusal, restore, unmark } from './restore.ts';
 import { Sender } from './sender.ts';
 import { Settings } from './settings.ts';
 import type { CircuitState } from './state.ts';
 import { type Tracked, Tracking } from './tracking.ts';
-import { answerAtClose, loseTransaction, settle } from './unanswered.ts';
+import { answerAtClose, type Loss, loseTransaction, settle } from './unanswered.ts';
 import type { Upstream } from './upstream.ts';
 
 /** The pause after all hosts have failed, and the longest one while the probes have not found enough, in ms. */
@@ -55,6 +56,8 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   /** Why the last open link has ended, or null if none has. */
   private reason: MoveReason | null = null;
   private move: Move | null = null;
+  /** The requests of a lost link that wait for a node's verdicts, or null. */
+  private resolution: Resolution | null = null;
   /** The timer of the next attempt or of an overlap. `isChoosing` is true if news from a probe ends the wait too. */
   private timer: Timer | null = null;
   private isChoosing = false;
@@ -273,9 +276,19 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
       overlaps: !!this.overlap?.old,
       needsId: tracking.hasToldId,
       onDenied: (error: Error) => this.onGap(error),
+      // A circuit's first link opens its session behind the program's own login.
+      opensSession: this.options.sessions && this.hasOpened,
+      resolve: (then: () => void) => this.resolve(link, then),
     };
     link.ask(this.admission.steps(), () => restore(link, restoration, () => this.onRestored(link)));
     this.advance();
+  }
+
+  private resolve(link: Link, then: () => void): void {
+    const { resolution } = this;
+    const isOffered = () => this.upstream.watch.findings.good.some((host) => host !== link.host && host.sessions);
+    const steps = resolution?.stepsFor(link, isOffered, (verdicts) => this.decide(resolution.sent, verdicts, false));
+    if (link.phase !== 'closed') link.ask(steps ?? [], then);
   }
 
   private onRestored(link: Link): void {
@@ -383,31 +396,44 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     this.link = null;
     if (this.overlap !== null) this.overlap.startOver();
     if (openedAt >= 0) this.lose(link, reason, true);
+    const { resolution } = this;
+    if (resolution?.isOverdue) this.decide(resolution.sent, null, false);
+    const mayGiveUp = choice.downMs >= options.patienceMs && !resolution?.isPostponed;
     if (this.isTorn) this.close(new Error('the connection to the node was lost within a long reply'));
     else if (isGivenUp) this.close(null);
     else if (!choice.hasTriedAll) this.connect();
-    else if (choice.downMs >= options.patienceMs || isFinal(error)) this.close(error ?? new Error('no node answers'));
+    else if (mayGiveUp || isFinal(error)) this.close(error ?? new Error('no node answers'));
     else this.setTimer(ports.after(RETRY_MS, () => this.connect()));
   }
 
   /** Leaves an open link, and decides the fate of its requests and of the state that no other link can have. */
   private lose(link: Link, reason: MoveReason | null, hasGap: boolean): void {
-    const { queue, settings, options } = this;
+    const { queue, settings, ports } = this;
     this.link = null;
     this.reason = reason;
     this.move?.cancel();
     this.move = null;
-    const { doubts, cut } = settle(queue.rewind(), { isSettled: link.isSettled, resends: options.resends });
-    const tooLarge = settings.transaction?.queued === null ? settings.transaction : null;
-    for (const lost of [cut, tooLarge]) if (lost !== null) loseTransaction(lost, queue.all());
+    const sent = queue.rewind();
+    this.resolution = link.isSettled || this.isClosed || this.isTorn ? null : Resolution.of(sent, ports);
     if (settings.watch === 'active') settings.watch = 'lost';
     this.confirmations.onLoss();
     this.receiver.onLoss();
+    if (!this.isClosed) ports.soon(() => this.front.onLoss?.());
     // A program that closes the receiver of its invalidations knows that.
     if (!this.isClosed || !(this.hasHungUp || this.receiver.hasQuit)) this.tracking.onLoss();
-    if (!this.isClosed || doubts > 0) this.ports.soon(() => this.front.onLoss?.(doubts));
-    if (!this.isTorn) this.receiver.answerLocals();
+    if (this.resolution === null) this.decide(sent, null, link.isSettled);
     if (hasGap && settings.isListening && !this.isClosed) this.onGap(null);
+  }
+
+  /** Answers those requests of a lost link that are not sent again. */
+  private decide(sent: readonly Request[], verdicts: Loss['verdicts'], isSettled: boolean): void {
+    const { queue, settings, options } = this;
+    this.resolution = null;
+    const { doubts, cut } = settle(sent, { verdicts, isSettled, resends: options.resends });
+    const tooLarge = settings.transaction?.queued === null ? settings.transaction : null;
+    for (const lost of [cut, tooLarge]) if (lost !== null) loseTransaction(lost, queue.all());
+    if (doubts > 0) this.ports.soon(() => this.front.onDoubts?.(doubts));
+    if (!this.isTorn) this.receiver.answerLocals();
   }
 
   /** Handles the loss of messages, or with an error the loss of a subscription or of the tracking. */
@@ -432,6 +458,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     this.overlap = null;
     this.setTimer(null);
     if (link !== null && link.openedAt >= 0) this.lose(link, null, false);
+    if (this.resolution !== null) this.decide(this.resolution.sent, null, false);
     this.link = null;
     this.reader.end();
     this.tracking.onClose();

@@ -12,9 +12,10 @@ import type { Words } from '../wire/values.ts';
  * - `wait`: `WAIT` or `WAITAOF`.
  * - `reply`: `CLIENT REPLY`.
  * - `http`: a line of an HTTP request.
+ * - `session`: the core's own `DYNAMO SESSION`.
  */
 export type Kind =
-  | ('read' | 'write' | 'blocking' | 'setting' | 'subscribe' | 'wait' | 'reply' | 'http')
+  | ('read' | 'write' | 'blocking' | 'setting' | 'subscribe' | 'wait' | 'reply' | 'http' | 'session')
   | ('multi' | 'exec' | 'discard' | 'watch' | 'unwatch' | 'quit' | 'shutdown');
 
 const READS = `

@@ -29,8 +29,10 @@ export interface Front {
   onClose(error: Error | null): void;
   /** Called when a link has opened. The reason is null for the first. */
   onLink?(address: Address, reason: MoveReason | null): void;
-  /** Called when an open link has ended, with the number of its requests that are in doubt. */
-  onLoss?(doubts: number): void;
+  /** Called when an open link has ended. */
+  onLoss?(): void;
+  /** Called with the number of a lost link's requests that have ended in doubt. */
+  onDoubts?(count: number): void;
   /** Called when all that the program has cached under `CLIENT TRACKING` is invalid. */
   onInvalidate?(): void;
   /** Called when a subscription or the tracking has been given up. */
@@ -56,6 +58,8 @@ export interface CircuitOptions {
   readonly silenceMs: number;
   /** False if no request is sent again unless the node has said goodbye. */
   readonly resends: boolean;
+  /** False if the circuit opens no sessions, so that a write without a reply is always in doubt. */
+  readonly sessions: boolean;
   /** What becomes of a subscriber that may have missed messages: it is closed, subscribes again, or loses its channels. */
   readonly afterGap: 'close' | 'resubscribe' | 'forget';
   /** A longer request ends the circuit. */

@@ -3,7 +3,8 @@
 import type { Host } from '../watch/host.ts';
 import { Framer, Parts } from '../wire/framer.ts';
 import type { Ports, Socket, Timer } from '../wire/ports.ts';
-import { NodeError, type Value } from '../wire/values.ts';
+import { decode, NodeError, type Value } from '../wire/values.ts';
+import { LinkSession } from './link-session.ts';
 import type { Request } from './request.ts';
 import type { WatchState } from './settings.ts';
 
@@ -14,7 +15,7 @@ const LINGER_MS = 1500;
 export interface Step {
   readonly bytes: Buffer;
   /** Looks at the reply. An error ends the link, unless this returns true. */
-  readonly accepts?: (reply: Value) => boolean;
+  readonly accepts?: (reply: Value, bytes: Buffer) => boolean;
 }
 
 export interface LinkListener {
@@ -64,6 +65,7 @@ export class Link {
   blocker: Request | null = null;
   /** The SHA1s whose text this link has sent. It is null for a circuit's first link, where the program loads them. */
   loaded: Set<string> | null = null;
+  readonly session = new LinkSession();
   /** True if the link has told the nodes that its subscriber is moving. */
   isMarked = false;
   /** True if the link has been written to since its process last read its sockets after a stall. */
@@ -109,14 +111,16 @@ export class Link {
   /** Sends hidden commands, and calls `then` when all have succeeded. No request of the program may await a reply. */
   ask(steps: readonly Step[], then: () => void): void {
     [this.steps, this.stepAt, this.afterSteps] = [steps, 0, then];
+    this.session.count += steps.length;
     if (steps.length === 0) then();
     else this.socket.write(steps.map(({ bytes }) => bytes));
   }
 
-  onStepReply(reply: Value): void {
-    const isAccepted = this.steps[this.stepAt++].accepts?.(reply);
+  onStepReply(bytes: Buffer): void {
+    const reply = decode(bytes);
+    const isAccepted = this.steps[this.stepAt++].accepts?.(reply, bytes);
     if (reply instanceof NodeError && !isAccepted) this.close(reply);
-    else if (!this.hasSteps) this.afterSteps();
+    else if (!this.hasSteps && this.phase !== 'closed') this.afterSteps();
   }
 
   /** Closes this side, and reads until the node has closed its own. */

@@ -14,6 +14,8 @@ const FINISH_MS = 500;
 const LONG_FINISH_MS = 4000;
 /** A node that is unwell gets this many ms for its replies. */
 const UNWELL_MS = 1500;
+/** In a session it gets less, because another node can tell what it has not. */
+const SESSION_UNWELL_MS = 300;
 
 export type PlannedReason = 'stopping' | 'unwell' | 'better';
 
@@ -59,9 +61,10 @@ export class Move {
     this.state = state;
     this.link = link;
     this.finishBy = ports.now() + finishMs;
-    this.leaveBy = reason === 'unwell' ? ports.now() + UNWELL_MS : Number.POSITIVE_INFINITY;
+    const unwellMs = link.session.current.token === null ? UNWELL_MS : SESSION_UNWELL_MS;
+    this.leaveBy = reason === 'unwell' ? ports.now() + unwellMs : Number.POSITIVE_INFINITY;
     // A timer may fire a little before its time.
-    this.timers = [finishMs, UNWELL_MS].map((ms) => ports.after(ms + 2, onTime));
+    this.timers = [finishMs, unwellMs].map((ms) => ports.after(ms + 2, onTime));
   }
 
   cancel(): void {
@@ -87,7 +90,7 @@ export class Move {
   get step(): 'wait' | 'hang up' | 'leave' {
     const { link, reason, state } = this;
     if (link.phase !== 'open') return 'wait';
-    if (state.ports.now() >= this.leaveBy) return 'hang up';
+    if (state.ports.now() >= this.leaveBy) return link.session.current.token === null ? 'hang up' : 'leave';
     const isSubscriber = state.settings.subscribed > 0 && !state.settings.isMonitor && reason !== 'unwell';
     if (link.blocker !== null && isSubscriber && state.queue.sentCount === 1) return 'leave';
     // A stopping node closes the link of a blocked command by itself.

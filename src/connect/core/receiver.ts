@@ -96,7 +96,7 @@ export class Receiver {
       this.complete(link.blocker, buf, start, end);
     } else if (link === this.state.link && !this.isTurnedAway(link, buf, start)) {
       link.hasAnswered = true;
-      if (link.hasSteps) link.onStepReply(decode(buf, start));
+      if (link.hasSteps) link.onStepReply(buf.subarray(start, end));
       else if (CONFIRMATION.test(word)) this.onConfirmation(request, word, buf, start, end);
       else if (request !== undefined) this.complete(request, buf, start, end);
       else link.close(type === ERROR ? (decode(buf, start) as Error) : new Error('the node has replied to no command'));
@@ -191,6 +191,8 @@ export class Receiver {
     const { kind, name } = request;
     if (name === 'greeting') {
       if (link !== null && isRefusal(decode(buf, start), 'NOAUTH')) link.greeting = 'refused';
+    } else if (name === 'session') {
+      if (!request.isLocal) link?.session.onReply(decode(buf, start));
     } else if (buf[start] === ERROR) return;
     else if (kind === 'watch') settings.watch = request.isLocal || settings.watch === 'lost' ? 'lost' : 'active';
     else if (kind === 'unwatch') settings.watch = 'none';

@@ -2,6 +2,7 @@
 
 import { decode, encode, type Words, wordAt } from '../wire/values.ts';
 import type { Kind } from './command-kinds.ts';
+import type { Sending } from './link-session.ts';
 
 export class Request {
   /** The name in lower case, with that of its subcommand if that matters, as in `client|id`. */
@@ -24,6 +25,9 @@ export class Request {
   placedIn: Transaction | null = null;
   /** The number of links that were lost while the request had no reply. */
   losses = 0;
+  /** How the request has last left, and its number in that session. */
+  sending: Sending | null = null;
+  number = 0;
   /** For a blocking command, when it was first sent, or -1. */
   sentAt = -1;
   /** For a `WAIT`, the number of the program's writes before it. */
@@ -81,6 +85,8 @@ export class Transaction {
   /** Its `EXEC`, `DISCARD` or `RESET`, once that has arrived. */
   last: Request | null = null;
   hasWrites = false;
+  /** True if it changes the connection's settings, which its reply alone would not give to another link. */
+  hasSettings = false;
   /** True if one of its commands was refused, so that its `EXEC` must fail at any node. */
   isDirty = false;
   /** The commands that a node has queued. Null if they are too large to keep. */

@@ -2,6 +2,7 @@
 
 import { encode, fieldOf, NodeError, type Value, type Words } from '../wire/values.ts';
 import type { Link, Step } from './link.ts';
+import { OPEN_SESSION } from './link-session.ts';
 import type { Request } from './request.ts';
 import type { Scripts } from './scripts.ts';
 import type { Settings } from './settings.ts';
@@ -29,13 +30,29 @@ export interface Restoration {
   readonly needsId: boolean;
   /** Called for a subscription to which the user has lost the right. Any other failure may be one of this node. */
   onDenied(error: Error): void;
+  /** True if the link opens a session. `resolve` settles the requests of a lost link there, and then calls back. */
+  readonly opensSession: boolean;
+  resolve(then: () => void): void;
 }
 
 export function restore(link: Link, restoration: Restoration, then: () => void): void {
+  const steps = loginSteps(link, restoration);
+  const { session, host } = link;
+  const opens = restoration.opensSession && session.isDue(host.sessions);
+  const onToken = (reply: Value) => {
+    session.begin(host.sessions);
+    session.onReply(reply);
+    return true;
+  };
+  if (opens) steps.push(step(OPEN_SESSION, onToken));
+  link.ask(steps, () => restoration.resolve(() => restoreRest(link, restoration, then)));
+}
+
+function restoreRest(link: Link, restoration: Restoration, then: () => void): void {
   const { settings } = restoration;
   const { transaction } = settings;
   const queued = transaction?.phase === 'open' ? transaction.queued : null;
-  const steps = [...loginSteps(link, restoration), ...listeningSteps(link, restoration)];
+  const steps = listeningSteps(link, restoration);
   if (queued !== null) steps.push(step(['MULTI']));
   // The queued commands leave only when `MULTI` is confirmed, or they might run at once. An error fails the `EXEC`.
   const again = (request: Request) => ({

@@ -1,9 +1,11 @@
 /** Writes a circuit's requests to its link, and follows what they do to the state of that link. */
 
 import { encode } from '../wire/values.ts';
+import { isLogin } from './admission.ts';
 import { EXEC_ABORT, LOST_WRITES, nullReply } from './answers.ts';
-import { timeoutAt } from './command-kinds.ts';
+import { type Kind, timeoutAt } from './command-kinds.ts';
 import type { Link } from './link.ts';
+import { OPEN_SESSION, type Sending } from './link-session.ts';
 import type { Move } from './move.ts';
 import { Request, type Transaction } from './request.ts';
 import { GREETING } from './restore.ts';
@@ -11,6 +13,8 @@ import type { CircuitState } from './state.ts';
 
 const DISCARD = encode(['DISCARD']);
 const BEFORE_GREETING = new Set(['auth', 'hello', 'reset', 'quit']);
+/** These kinds leave while a session is being opened. A transaction must begin and end in one session. */
+const NEEDS_NO_SESSION = new Set<Kind>(['read', 'setting', 'subscribe']);
 
 export class Sender {
   /** True once the program has sent a script's text, which shows that its user may do so. */
@@ -23,17 +27,23 @@ export class Sender {
 
   /** Sends what may be sent now, and returns true if that is anything. Neighbours within one chunk leave as one piece. */
   send(link: Link, move: Move | null): boolean {
-    const { queue } = this.state;
+    const { queue, ports } = this.state;
+    const { session } = link;
     const pieces: Buffer[] = [];
     let buf: Buffer | null = null;
     let from = 0;
     let to = 0;
+    let sending = null as Sending | null;
     while (queue.next !== undefined && this.maySend(link, queue.next, move)) {
-      if (link.greeting === 'due') this.greet(link, queue.next);
+      this.prepare(link, queue.next);
       const request = queue.next;
       const other = this.noteSent(link, request);
       queue.markSent();
       if (request.isLocal) continue;
+      if (sending?.session !== session.current)
+        sending = { session: session.current, at: ports.now(), wallAt: ports.wall() };
+      request.sending = request.kind === 'session' ? null : sending;
+      request.number = request.kind === 'session' ? 0 : ++session.count;
       if (other === null && request.buf === buf && request.start === to) {
         to = request.end;
         continue;
@@ -54,6 +64,7 @@ export class Sender {
     if (link.blocker !== null || move?.holdsRequests || (tracking.isDue && tracking.mayResume)) return false;
     if (request.isLocal) return true;
     if ((request.kind === 'write' || request.kind === 'exec') && party.lateSubscribers.holds(this.state)) return false;
+    if (link.session.isOpening && !NEEDS_NO_SESSION.has(request.kind)) return false;
     if (!admission.isAdmitted) {
       const refusal = admission.refusalOf(request);
       // A login may be under way.
@@ -65,12 +76,18 @@ export class Sender {
     return placedIn?.phase !== 'unconfirmed' || request === placedIn.multi || placedIn.last?.kind === 'exec';
   }
 
-  /** Asks the node for its goodbye before this request, unless the request may be the login or must follow another. */
-  private greet(link: Link, request: Request): void {
+  /** Puts the core's own requests before this one: that for the node's goodbye, and that for a session. */
+  private prepare(link: Link, request: Request): void {
+    const { queue, options, settings } = this.state;
     const isInTransaction = request.placedIn !== null && request !== request.placedIn.multi;
-    if (BEFORE_GREETING.has(request.name) || request.isLocal || isInTransaction || link.isCaching) return;
+    if (request.isLocal || isInTransaction || link.isCaching || BEFORE_GREETING.has(request.name)) return;
+    // In RESP2 a subscriber can neither open a session nor write.
+    const isListener = settings.protocol === 2 && settings.subscribed > 0;
+    if (options.sessions && request.kind !== 'session' && !isListener && link.session.isDue(link.host.sessions))
+      queue.pushNext(Request.hidden('session', 'session', OPEN_SESSION));
+    if (link.greeting !== 'due') return;
     link.greeting = 'sent';
-    if (link.host.maySayGoodbye) this.state.queue.pushNext(Request.hidden('greeting', 'setting', GREETING));
+    if (link.host.maySayGoodbye) queue.pushNext(Request.hidden('greeting', 'setting', GREETING));
   }
 
   /** Follows a request as it leaves, or as it is passed over. Returns the bytes to send in its place, or null. */
@@ -87,6 +104,8 @@ export class Sender {
     if (kind === 'read' || kind === 'write') return this.withScript(link, request);
     if (kind === 'blocking') return this.noteBlocking(link, request);
     if (kind === 'wait' && !confirmations.admitWait(request)) request.answerLocally(LOST_WRITES);
+    if (kind === 'session') link.session.begin(link.host.sessions);
+    if (name === 'reset' || isLogin(request)) link.session.onLogin();
     if (name === 'reset') {
       link.greeting = 'due';
       admission.onReset(request);
@@ -107,6 +126,8 @@ export class Sender {
 
   private noteInTransaction(link: Link, request: Request, transaction: Transaction): Buffer | null {
     const { confirmations, settings } = this.state;
+    transaction.hasSettings ||= request.kind === 'setting';
+    if (request.kind === 'setting') link.session.onLogin();
     if (request !== transaction.last) return request.isLocal ? null : this.withScript(link, request);
     const { watch } = link;
     link.watch = 'none';

@@ -1,14 +1,19 @@
 /**
  * Decides what becomes of the requests that had no reply when their link ended. A request is sent again only if that
- * can't run a write twice, and can't let a read see a write that came after it.
+ * can't run a write twice, and can't let a read see a write that came after it. A node's verdicts (`resolution.ts`) say
+ * which requests have run. Without them every write may have.
  */
-import { IN_DOUBT, LOST_MULTI, NOT_REPEATED, OK, QUEUED } from './answers.ts';
+import { IN_DOUBT, LOST_MULTI, NO_REPLY, NOT_REPEATED, OK, QUEUED } from './answers.ts';
 import type { Request, Transaction } from './request.ts';
 
-/** A read is given up after this many lost links, because its reply may be the reason for which nodes close them. */
+/** A request is given up after this many lost links, because it may be the reason for which they end. */
 const MAX_LOSSES = 5;
 
+/** The reply of a request that has run, or why it has none. `SKIPPED` has changed nothing, but must not run again. */
+export type Verdict = Buffer | 'AGAIN' | 'SKIPPED' | 'DOUBT';
+
 export interface Loss {
+  readonly verdicts: ReadonlyMap<Request, Verdict> | null;
   /** True if the node has said that no request without a reply has run. */
   readonly isSettled: boolean;
   readonly resends: boolean;
@@ -21,20 +26,24 @@ function mayHaveWritten({ isLocal, kind, transaction, answer }: Request): boolea
   return kind === 'exec' && transaction.hasWrites && answer === null;
 }
 
+/** Returns true if a verdict could change the fate of the request. */
+export const mayHaveRun = (request: Request) =>
+  mayHaveWritten(request) || (!request.isLocal && request.kind === 'blocking' && request.transaction === null);
+
 /** Returns true if neither this request nor any before it may be sent again. */
-function isBarrier(request: Request, { isSettled, resends }: Loss): boolean {
+function isBarrier(request: Request, { isSettled, resends, verdicts }: Loss): boolean {
   if (request.isLocal) return false;
   // `SHUTDOWN` has run although it has no reply. Sent again, it would stop every node in turn.
   if (request.kind === 'shutdown' && request.transaction === null) return true;
   if (isSettled) return false;
-  const isGivenUp = request.kind === 'read' && request.transaction === null && ++request.losses > MAX_LOSSES;
-  return mayHaveWritten(request) || isGivenUp || !resends;
+  const isCounted = mayHaveWritten(request) || (request.kind === 'read' && request.transaction === null);
+  const isGivenUp = isCounted && ++request.losses > MAX_LOSSES;
+  return (mayHaveWritten(request) && !verdicts?.has(request)) || isGivenUp || !resends;
 }
 
-/** Returns the answer to a request at or before a barrier, or null if it is sent again all the same. */
-function answerTo(request: Request): Buffer | null {
+/** Returns the answer to a request that has changed nothing and is not repeated, or null if it is repeated all the same. */
+function refusalOf(request: Request): Buffer | null {
   const { kind, transaction } = request;
-  if (mayHaveWritten(request) || (kind === 'blocking' && transaction === null)) return IN_DOUBT;
   if (transaction !== null && kind === 'exec') return request.answer ?? LOST_MULTI;
   if (transaction !== null) return kind === 'multi' || kind === 'discard' ? OK : QUEUED;
   // The keys of such a `WATCH` count as lost.
@@ -44,20 +53,46 @@ function answerTo(request: Request): Buffer | null {
 }
 
 /**
+ * Returns the answer to a request, or null if it is sent again.
+ * @param verdict that of the request, or of the end of its transaction
+ * @param isBarred true if the request must not be sent again
+ */
+function answerTo(request: Request, verdict: Verdict | undefined, isBarred: boolean): Buffer | null {
+  const { kind, transaction } = request;
+  if (kind === 'session') return NO_REPLY;
+  const isEnd = transaction === null || request === transaction.last;
+  if (verdict === 'AGAIN') return isBarred ? refusalOf(request) : null;
+  if (verdict === 'SKIPPED') return refusalOf(request);
+  if (verdict instanceof Buffer && isEnd && kind !== 'watch') return transaction?.hasSettings ? IN_DOUBT : verdict;
+  if (verdict instanceof Buffer) return refusalOf(request);
+  // A pop in doubt is sent again, because nearly all blocked commands have only waited.
+  const hasDoubt = verdict === 'DOUBT' && mayHaveWritten(transaction?.last ?? request);
+  if (!isBarred && !hasDoubt) return null;
+  return mayHaveRun(request) ? IN_DOUBT : refusalOf(request);
+}
+
+/**
  * Gives their answers to the requests that are not sent again. Returns the number of those in doubt, and a transaction
  * that is now partly answered and so can't go on.
  */
 export function settle(sent: readonly Request[], loss: Loss): { doubts: number; cut: Transaction | null } {
   const last = sent.map((request) => isBarrier(request, loss)).lastIndexOf(true);
-  let doubts = 0;
+  const answers = sent.map((request, i) => {
+    const { transaction } = request;
+    // A transaction that has not been sent to its end has not run.
+    const verdict = loss.verdicts?.get(transaction === null ? request : (transaction.last ?? transaction.multi));
+    const isOpen = transaction !== null && (transaction.last === null || !loss.verdicts?.has(transaction.last));
+    return request.isLocal ? null : answerTo(request, isOpen ? undefined : verdict, i <= last);
+  });
+  // A `WATCH` that is sent again would cover reads that are not.
+  const lastAnswered = answers.findLastIndex((answer) => answer !== null && answer !== NO_REPLY);
   for (const [i, request] of sent.entries()) {
-    if (request.isLocal) continue;
-    const answer = i <= last ? answerTo(request) : null;
-    if (answer === null) request.answer = null;
-    else request.answerLocally(answer);
-    if (answer === IN_DOUBT) doubts++;
+    const answer = i < lastAnswered && request.kind === 'watch' ? (answers[i] ?? refusalOf(request)) : answers[i];
+    if (answer !== null) request.answerLocally(answer);
+    else if (!request.isLocal) request.answer = null;
   }
   const transaction = last < 0 ? null : sent[last].transaction;
+  const doubts = answers.filter((answer) => answer === IN_DOUBT).length;
   return { doubts, cut: transaction?.last === sent[last] ? null : transaction };
 }
 

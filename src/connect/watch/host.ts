@@ -72,6 +72,11 @@ export class Host implements Known, ProbeListener {
     return this.report?.saysGoodbye ?? this.probe?.refusal !== 'command';
   }
 
+  /** What the node's sessions cover, which is 0 if it has none. Null if that is not known. */
+  get sessions(): number | null {
+    return this.report?.sessions ?? (this.probe?.refusal === 'command' ? 0 : null);
+  }
+
   /** True if the probe may only ask whether the server answers, because its login lacks the right to ask for more. */
   get lacksRights(): boolean {
     return this.probe?.refusal === 'rights';

@@ -39,6 +39,7 @@ function reportOf(reply: Value): Report | null {
     lost: list('lost'),
     busy: list('busy'),
     saysGoodbye: list('capa').includes('goodbye'),
+    sessions: Number(fieldOf(reply, 'sessions') ?? 0),
   };
 }
 

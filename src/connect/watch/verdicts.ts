@@ -21,6 +21,8 @@ export interface Report {
   readonly busy: readonly string[];
   /** True if the node says goodbye to clients that ask for it, and waits longer for them at a stop. */
   readonly saysGoodbye: boolean;
+  /** A number for what a new session would cover. It is 0 if the node offers none. */
+  readonly sessions: number;
 }
 
 /** What the probes have found out about a host. */

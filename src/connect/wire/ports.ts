@@ -34,6 +34,8 @@ export interface Socket {
 export interface Ports {
   /** Returns the monotonic time, in ms. */
   now(): number;
+  /** Returns the time of the wall clock, in ms. Unlike the monotonic clock, it goes on while the machine sleeps. */
+  wall(): number;
   /** Returns a number from 0 to below 1. */
   random(): number;
   /** Runs the function after the present call has returned, and before any I/O. */

@@ -52,9 +52,12 @@ function endsOthers(client: Client): boolean {
  * @param unsent the clients with output that waits for the end of a tick, the journal or replicas
  */
 function isFullyAnswered(client: Client, unsent: ReadonlySet<Client>): boolean {
-  const { output, progress, replyMode, state } = client;
   // A silent listener counts as at rest even with unsent output, among which there may be replies.
-  if (output.isWaiting || unsent.has(client)) return false;
+  return !client.output.isWaiting && !unsent.has(client) && repliesToAll(client);
+}
+
+/** Returns true if every command that has run for the client gets a reply. */
+function repliesToAll({ progress, replyMode, state }: Client): boolean {
   // A parked script or transaction is undone, except for the steps whose replies it keeps for its next run.
   if (progress !== null && progress.lastingReplies.size + progress.replies.size > 0) return false;
   return replyMode === REPLY_ON && state.takesCommands;
@@ -117,6 +120,12 @@ export class Drain {
     }
     await first;
     await Promise.all(closing.sockets);
+  }
+
+  /** Closes a client behind its replies. Its command must be suspended for good, before it has changed anything. */
+  dismiss(client: Client): void {
+    if (client.wantsGoodbye && repliesToAll(client)) this.output.writeShared(client, GOODBYE);
+    this.connections.end(client, 'quit');
   }
 
   onTickOver(): void {

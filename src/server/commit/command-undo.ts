@@ -108,7 +108,7 @@ export class CommandUndo {
 function factsOf({ quorumBatch, op }: Retracted): DoubtfulWrite {
   return {
     isSpread: op.replicaSets !== null,
-    isForwarded: op.tag !== 0,
+    isNamed: op.tag !== 0 || op.recordedReply !== null,
     isTaken: isTaken(quorumBatch, op.n, replicaSetsOf(op)),
     hasAttachment: op.hasAttachment,
   };

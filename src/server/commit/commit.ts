@@ -17,10 +17,11 @@ import type { Group as KeyGroup } from '../../cluster/consensus/group.ts';
 import { nameOf } from '../../cluster/leases/lock-table.ts';
 import { emptyReplicaSet, type QuorumBatch, type ReplicaSet } from '../../cluster/quorum/quorum-batch.ts';
 import type { SentOperation } from '../../cluster/replication/fan-out.ts';
-import { type RequestName, replyBytes } from '../../cluster/replication/reply-cache.ts';
+import { BEGUN, type RequestName, replyBytes, UNSURE } from '../../cluster/replication/reply-cache.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client, ReplyPlaceholder } from '../../session/client.ts';
+import { recordedStamp, type Stamp } from '../../session/stamp.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isForwarded, isInternal } from '../execution/internal-client.ts';
@@ -37,7 +38,7 @@ type RunnerView = Pick<
   'keys' | 'store' | 'table' | 'output' | 'deferred' | 'hasFlushed' | 'dbOf' | 'effects' | 'publisher'
 >;
 
-type ClusterView = Pick<Cluster, 'status' | 'peers' | 'ring' | 'replicator' | 'fanOut' | 'uncommitted'>;
+type ClusterView = Pick<Cluster, 'status' | 'peers' | 'ring' | 'replicator' | 'fanOut' | 'uncommitted' | 'replyCache'>;
 
 /** A list of length one, so that the loop over a single-key command's keys needs no allocation. */
 const SINGLE_KEY = [0];
@@ -53,7 +54,7 @@ interface Deps {
   /** Records which quorum batch a connection's latest reply waits for (`server/routing/connection-order`). */
   order: { onRanHere(client: Client, quorumBatch: QuorumBatch, asReplica: boolean, many: boolean): void };
   /** Commits a command on a key group through the group's replicated log (`server/routing/group-commands`). */
-  groupCommands: { leave(client: Client, group: KeyGroup, start: number): void };
+  groupCommands: { leave(client: Client, command: Command, group: KeyGroup, start: number): void };
   /** Releases a command's key leases once its writes are committed (`server/routing/multi-key-leases`). */
   leases: { hasKeys(client: Client): boolean; onCommandRan(client: Client, quorumBatch: QuorumBatch | null): void };
 }
@@ -98,7 +99,7 @@ export class Commit {
     const { cluster, runner } = this;
     if (isForwarded(client)) this.forwardReceiver.noteReply(client, end - start);
     if (this.current.keyGroup !== null) {
-      this.groupCommands.leave(client, this.current.keyGroup, start);
+      this.groupCommands.leave(client, command, this.current.keyGroup, start);
       return;
     }
     this.hasUsedStore ||= command.keyed || command.write;
@@ -119,10 +120,18 @@ export class Commit {
     if (command.usesAnyKey && runner.hasFlushed) this.current.conditional = false;
     const cancelAnnouncement = runner.publisher.announce(changes);
     this.collectEffects(client);
-    const request =
-      isForwarded(client) && runner.keys.outbox!.count > 0
-        ? this.requestOf(client, command, argv, replyBytes(runner.output.w.buf, start, end))
-        : null;
+    const hasWritten = runner.keys.outbox!.count > 0;
+    const stamp = hasWritten && client.stamp !== null ? this.stampOfWrite(client, command, start) : null;
+    const isNamed = hasWritten && (stamp !== null || isForwarded(client));
+    const reply = isNamed ? replyBytes(runner.output.w.buf, start, end) : UNSURE;
+    const recorded = stamp === null ? null : stamp.keeps(reply.length) && runner.deferred === null ? reply : UNSURE;
+    let request: RequestName | null = null;
+    if (isNamed && isForwarded(client)) {
+      request = this.requestOf(client, command, argv, reply);
+      // The replicas know the write only by the name of its forwarding, and it may reach no other node than the home.
+      if (stamp !== null) cluster.replyCache.record(stamp.tag, stamp.serial, stamp.mark, BEGUN, UNSURE);
+    } else if (stamp !== null)
+      request = { tag: stamp.tag, serial: stamp.serial, id: stamp.mark, reply: recorded!, piggyback: null };
     const keysRead =
       this.current.conditional && command.onlyKey === 0 ? this.keysOnlyRead(command, argv, changes) : NO_KEYS;
     const sent = cluster.fanOut.replicate(this.current, request, keysRead);
@@ -134,6 +143,7 @@ export class Commit {
       if (cancelAnnouncement !== null) this.watchAnnounced(quorumBatch, cancelAnnouncement);
       const op = this.operations.record(quorumBatch, sent, 'write', client, argv, start, end);
       op.changes = changes;
+      op.recordedReply = recorded;
       if (runner.deferred !== null) {
         op.lateReply = new LateReply(runner.deferred);
         runner.deferred = op.lateReply.final;
@@ -158,6 +168,13 @@ export class Commit {
       this.forwardReceiver.replyEarly(client, runner.output.w.buf, start, end);
     // Effects are left here only if the command recorded no operation, so they have no quorum to wait for.
     if (this.current.effects !== null) for (const run of this.current.effects) run();
+  }
+
+  /** Returns the stamp for a write. Only a write that is dropped unless another node accepts it can be fenced. */
+  private stampOfWrite({ stamp }: Client, { blocks }: Command, start: number): Stamp | null {
+    const { current, cluster, runner } = this;
+    const isFenceable = current.needsCopy && cluster.ring.owners.size > 1;
+    return isFenceable ? recordedStamp(stamp, blocks, runner.output.w.buf, start) : null;
   }
 
   /** Takes over the messages and notifications that the handler has produced, to send them when the command commits. */
@@ -235,7 +252,7 @@ export class Commit {
       this.runner.keys.outbox!.count === 1 &&
       this.runner.store.journal.policy !== 'always';
     const backup = encodeBackupReply(reply, this.runner.publisher.backupMessages(client));
-    return { tag: client.tag, id: client.number, reply: backup, piggyback: mayPiggyback ? client : null };
+    return { tag: client.tag, serial: 0, id: client.number, reply: backup, piggyback: mayPiggyback ? client : null };
   }
 
   /**

@@ -25,9 +25,11 @@ import { Pool, spoilBytes } from '../../base/pool.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { QuorumBatch, ReplicaSet } from '../../cluster/quorum/quorum-batch.ts';
 import type { SentOperation } from '../../cluster/replication/fan-out.ts';
+import { FINAL, type ReplyCache } from '../../cluster/replication/reply-cache.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { Client, Progress } from '../../session/client.ts';
+import type { Stamp } from '../../session/stamp.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import type { Store } from '../../store/store.ts';
@@ -114,6 +116,9 @@ export interface Operation {
   /** The tag of the process that forwarded the command, or 0 if it was not forwarded. With `number` it forms an id. */
   tag: number;
   number: number;
+  /** The command's name in its client's session. A write's `recordedReply` is recorded under it when it is committed. */
+  stamp: Stamp | null;
+  recordedReply: Buffer | null;
 }
 
 export function transition(op: Operation, to: State): void {
@@ -176,11 +181,13 @@ export class Operations {
   private readonly store: Store;
   private readonly commands: CommandTable;
   private readonly current: CurrentCommand;
+  private readonly replyCache: ReplyCache;
   private readonly spareOps = new Pool<Operation>(SPARE_OPERATIONS, (op) => Object.assign(op, blankOperation()));
   private readonly spareTables = new Pool<Table>(SPARE_TABLES, ({ args }) => spoilBytes(args.buf));
   private lastOrder = 0;
 
-  constructor(store: Store, commands: CommandTable, current: CurrentCommand) {
+  constructor(store: Store, commands: CommandTable, current: CurrentCommand, replyCache: ReplyCache) {
+    this.replyCache = replyCache;
     this.store = store;
     this.commands = commands;
     this.current = current;
@@ -217,6 +224,8 @@ export class Operations {
     op.argsAt = NO_ARGUMENTS;
     op.tag = internal ? client.tag : 0;
     op.number = internal ? client.number : 0;
+    op.stamp = client.stamp;
+    op.recordedReply = null;
     if (op.kind !== PLAIN_WRITE) {
       op.argsAt = table.args.pos;
       argv.writeWithExtraKeys(table.args);
@@ -251,6 +260,9 @@ export class Operations {
       op.changes = null;
       if (op.state !== WAITING) continue;
       transition(op, ANSWERED);
+      const { stamp, recordedReply } = op;
+      if (recordedReply !== null) this.replyCache.record(stamp!.tag, stamp!.serial, stamp!.mark, FINAL, recordedReply);
+      op.stamp = op.recordedReply = null;
       op.lateReply?.confirm();
       op.lateReply = null;
       this.spareOps.recycle(op);
@@ -297,5 +309,7 @@ function blankOperation(): Operation {
     reruns: 0,
     tag: 0,
     number: 0,
+    stamp: null,
+    recordedReply: null,
   };
 }

@@ -369,9 +369,11 @@ export class Rollbacks {
   replaceReply(quorumBatch: QuorumBatch, op: Operation): ReplyPlaceholder | null {
     if (op.lateReply !== null) return op.lateReply.replace(this.runner.output, this.runner.internalClients);
     const placeholder = this.runner.output.patch(quorumBatch, op.client, op.start, op.end);
-    if (placeholder !== null) placeholder.replaces = isWrite(op) ? 'write' : 'read';
+    if (placeholder === null) return null;
+    placeholder.replaces = isWrite(op) ? 'write' : 'read';
+    placeholder.stamp = op.stamp;
     // The forwarding node must get the new reply in a message, whatever was piggybacked or sent early before.
-    if (placeholder !== null && isInternal(op.client)) {
+    if (isInternal(op.client)) {
       op.client.frame = NO_FRAME;
       op.client.hasRepliedEarly = false;
     }
@@ -396,6 +398,7 @@ export class Rollbacks {
     client.routing.readsAtCoordinator = op.kind === REPLICA_READ;
     client.routing.needsQuorumRead = mustRead;
     client.setName(op.tag, op.number);
+    client.stamp = op.stamp;
     client.routing.written = op.client.routing.written;
     if (isInternal(op.client)) client.inheritFrom(op.client);
     else if (op.kind === REPLICA_READ) client.inOrderOf = op.client;

@@ -20,8 +20,8 @@ export interface DoubtfulWrite {
    * writes, but a compensating write might reach only some of those nodes.
    */
   readonly isSpread: boolean;
-  /** True if another node forwarded the command. That node may already have given its client the reply. */
-  readonly isForwarded: boolean;
+  /** True if the command was forwarded or belongs to a session. Its client may already have the reply from a replica. */
+  readonly isNamed: boolean;
   /**
    * True if a replica is known to have the write. Compensating for a write that no other node has would act as a new
    * write on the other nodes.
@@ -31,8 +31,8 @@ export interface DoubtfulWrite {
   readonly hasAttachment: boolean;
 }
 
-export function mustBeDropped({ isSpread, isForwarded, isTaken, hasAttachment }: DoubtfulWrite): boolean {
-  return isSpread || isForwarded || !isTaken || hasAttachment;
+export function mustBeDropped({ isSpread, isNamed, isTaken, hasAttachment }: DoubtfulWrite): boolean {
+  return isSpread || isNamed || !isTaken || hasAttachment;
 }
 
 /**

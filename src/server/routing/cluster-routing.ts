@@ -55,7 +55,7 @@ export class ClusterRouting implements Routing, CommandRouting {
     this.cluster = cluster;
     this.redirects = new Redirects(runner.server, cluster);
     const current = new CurrentCommand(cluster.routes);
-    const operations = new Operations(runner.store, runner.table, current);
+    const operations = new Operations(runner.store, runner.table, current, cluster.replyCache);
     const receiverOrder = new ReceiverOrder();
     this.forwardSender = new ForwardSender(runner, cluster, receiverOrder, new Fencing(runner, cluster));
     this.forwardReceiver = new ForwardReceiver(runner, cluster, receiverOrder);
@@ -65,7 +65,7 @@ export class ClusterRouting implements Routing, CommandRouting {
       const ids = pending.atPeers.values().map(({ id }) => id);
       return () => !ids.some((id) => pending.find(id) !== undefined);
     });
-    this.groupCommands = new GroupCommands(runner, this.forwardSender, this.forwardReceiver);
+    this.groupCommands = new GroupCommands(runner, cluster.replyCache, this.forwardSender, this.forwardReceiver);
     this.commandUndo = new CommandUndo(runner, cluster.fanOut);
     this.rollbacks = new Rollbacks(runner, cluster, operations, this.commandUndo, receiverOrder);
     const replicaAcks = new ReplicaAcks(runner, cluster, operations, this.rollbacks, (quorumBatch) => {

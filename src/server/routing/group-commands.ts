@@ -25,10 +25,11 @@ import {
 import type { Group } from '../../cluster/consensus/group.ts';
 import { bytesOfReceipts, type Published, type Receipt } from '../../cluster/consensus/protocol.ts';
 import { MAX_RECEIPT_BYTES, type Request } from '../../cluster/consensus/requests.ts';
-import { replyBytes } from '../../cluster/replication/reply-cache.ts';
+import { READ, type ReplyCache, replyBytes, SMALL_REPLY_BYTES } from '../../cluster/replication/reply-cache.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
+import { recordedStamp, type Stamp } from '../../session/stamp.ts';
 import type { Kind } from '../../session/subscriptions.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
@@ -61,17 +62,25 @@ type RunnerView = Pick<
 export const MAX_ENTRY_BYTES = 128 * 1024 * 1024;
 const UNCONFIRMED = errorBytes(NO_GROUP_COORDINATOR);
 const NOTHING_PUBLISHED: readonly Published[] = [];
+const NO_RECEIPTS: readonly Receipt[] = [];
 
 export class GroupCommands {
   /** Counters of commands. `replayed` counts the repeats that were answered from their receipts. */
   readonly stats = { logged: 0, inDoubt: 0, replayed: 0 };
   private readonly runner: RunnerView;
+  private readonly replyCache: ReplyCache;
   private readonly forwardSender: ForwardSender;
   private readonly forwardReceiver: ForwardReceiver;
   /** The value of `Runner.partsThatAddData` when the current command began. */
   private partsBefore = 0;
 
-  constructor(runner: RunnerView, forwardSender: ForwardSender, forwardReceiver: ForwardReceiver) {
+  constructor(
+    runner: RunnerView,
+    replyCache: ReplyCache,
+    forwardSender: ForwardSender,
+    forwardReceiver: ForwardReceiver,
+  ) {
+    this.replyCache = replyCache;
     this.runner = runner;
     this.forwardSender = forwardSender;
     this.forwardReceiver = forwardReceiver;
@@ -132,7 +141,7 @@ export class GroupCommands {
     publisher.hasPublished = false;
     for (const { kind, channel, message } of published) publisher.publish(kind as Kind, channel, message, false);
     output.select(client);
-    this.replyWhenDecided(client, group, null, Buffer.from(reply, 'latin1'), null);
+    this.replyWhenDecided(client, group, null, Buffer.from(reply, 'latin1'), NO_RECEIPTS, null);
   }
 
   /** Loads a command's keys. Rejects if several keys together exceed the load limit. */
@@ -172,7 +181,7 @@ export class GroupCommands {
    * Appends the writes of a command whose handler has run to the group's log, and holds its reply until the log has
    * decided. The reply begins at position `start` of the output buffer.
    */
-  leave(client: Client, group: Group, start: number): void {
+  leave(client: Client, command: Command, group: Group, start: number): void {
     const { runner } = this;
     const { output, keys } = runner;
     const bytes = keys.outbox!.bytes(keys.journal);
@@ -185,17 +194,25 @@ export class GroupCommands {
     const request = requestOf(client);
     this.stats.logged++;
     if (runner.deferred !== null) {
-      this.replyLater(
-        client,
-        group,
-        changes,
-        request === null || changes === null ? null : this.receiptOf(request, null),
-      );
+      const receipts = changes === null ? NO_RECEIPTS : this.receiptsOf(request, client.stamp, null);
+      this.replyLater(client, group, changes, receipts);
       return;
     }
     const reply = replyBytes(output.w.buf, start, output.w.pos);
     output.w.pos = start;
-    this.replyWhenDecided(client, group, changes, reply, request === null ? null : this.receiptOf(request, reply));
+    const stamp = recordedStamp(client.stamp, command.blocks, reply, 0);
+    this.replyWhenDecided(client, group, changes, reply, this.receiptsOf(request, stamp, reply), stamp);
+  }
+
+  /** Returns a receipt for each name that the command has. */
+  private receiptsOf(request: Request | null, stamp: Stamp | null, reply: Buffer | null): readonly Receipt[] {
+    const forwarded = request === null ? null : this.receiptOf(request, reply);
+    if (stamp === null) return forwarded === null ? NO_RECEIPTS : [forwarded];
+    const isKept = reply !== null && stamp.keeps(reply.length) && !MAX_RECEIPT_BYTES.isExceededBy(reply.length);
+    const text = isKept ? (forwarded?.reply ?? reply.latin1Slice()) : null;
+    const { tag, mark: sequence, serial: connection } = stamp;
+    const own = { tag, sequence, connection, reply: text, published: NOTHING_PUBLISHED };
+    return forwarded === null ? [own] : [forwarded, own];
   }
 
   /**
@@ -219,7 +236,8 @@ export class GroupCommands {
     group: Group,
     changes: UndoRecord | null,
     reply: Buffer,
-    receipt: Receipt | null,
+    receipts: readonly Receipt[],
+    stamp: Stamp | null,
   ): void {
     const { runner } = this;
     const { output } = runner;
@@ -233,7 +251,9 @@ export class GroupCommands {
     const onOutcome = (isCommitted: boolean) => {
       output.heldBytes -= reply.length;
       output.wake();
-      if (changes === null && receipt !== null) group.requests.onConfirmed(receipt);
+      if (changes === null) for (const receipt of receipts) group.requests.onConfirmed(receipt);
+      // The reply rides on no later entry any more, and may still be lost with the session's home.
+      if (changes === null && isCommitted && stamp?.home === null) this.recordRead(stamp, reply);
       if (!isCommitted) retract?.();
       else if (effects !== null) {
         if (turn !== null) output.runInTurn(turn, effects);
@@ -243,13 +263,17 @@ export class GroupCommands {
       if (!isCommitted) placeholder.replaces = changes === null ? 'read' : 'write';
       output.fill(placeholder, isCommitted ? reply : this.replyInDoubt(client, group, changes));
     };
-    group.add(changes, onOutcome, receipt);
+    group.add(changes, onOutcome, receipts);
+  }
+
+  private recordRead({ tag, serial, mark, isPart }: Stamp, reply: Buffer): void {
+    if (!isPart && reply.length <= SMALL_REPLY_BYTES.value) this.replyCache.record(tag, serial, mark, READ, reply);
   }
 
   /**
    * Appends the writes of a command whose handler has deferred its reply, and makes that reply wait for the log too.
    */
-  private replyLater(client: Client, group: Group, changes: UndoRecord | null, receipt: Receipt | null): void {
+  private replyLater(client: Client, group: Group, changes: UndoRecord | null, receipts: readonly Receipt[]): void {
     const { runner } = this;
     const retract = runner.publisher.announce(changes);
     const { effects, deferred } = runner;
@@ -257,7 +281,7 @@ export class GroupCommands {
     const failure = new Promise<Buffer | null>((resolve) => {
       const onOutcome = (isCommitted: boolean) =>
         resolve(isCommitted ? null : this.replyInDoubt(client, group, changes));
-      group.add(changes, onOutcome, receipt);
+      group.add(changes, onOutcome, receipts);
     });
     // The deferred reply may wait for the effects, so they must not wait for that reply. It may fail in the meantime.
     deferred!.catch(() => {});

@@ -6,6 +6,7 @@ import { parseArgs } from 'node:util';
 import { TUNABLES } from '../../base/tunable.ts';
 import { timesWaited } from '../../session/wait-reasons.ts';
 import { show } from '../checkers/history.ts';
+import { problemsOf } from '../checkers/verdict.ts';
 import { USUAL, withShare } from '../clients/workload.ts';
 import type { Limits } from '../faults/limits.ts';
 import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS } from '../faults/nemesis.ts';
@@ -14,6 +15,7 @@ import { cellsOf, playCell } from './end-scenes.ts';
 import { HELP } from './help.ts';
 import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
+import { drawSessionPlan, runSessions } from './session-run.ts';
 import { playWaitScene, WAIT_SCENES } from './wait-scenes.ts';
 import { startWatchdog } from './watchdog.ts';
 
@@ -36,6 +38,7 @@ interface Asked {
   wishes: Wishes;
   operators: number | null;
   playsWaitScenes: boolean;
+  hasSessions: boolean;
   trace: boolean;
   history: string | null;
   /** True if the limits that no run has reached, and the counts of waits, are to be listed. */
@@ -51,7 +54,7 @@ function read(argv: string[]): Asked | null {
       ...{ faults: text, features: text, limits: text, strict: flag, linearizable: flag, mixed: flag, parts: text },
       ...{ direct: text, bursts: text, multi: text, json: text, transfers: text, messages: text, jobs: text },
       ...{ groups: text, regroup: flag, operators: text, trace: flag, history: text, reached: flag },
-      'wait-scenes': flag,
+      ...{ 'wait-scenes': flag, sessions: flag },
     },
   });
   const range = /^(\d+)(?:-(\d+))?$/.exec(values.seeds ?? values.seed ?? '');
@@ -84,6 +87,7 @@ function read(argv: string[]): Asked | null {
     wishes,
     operators: values.operators === undefined ? null : Number(values.operators),
     playsWaitScenes: values['wait-scenes'],
+    hasSessions: values.sessions,
     trace: values.trace,
     history: values.history ?? null,
     listsLimits: values.reached,
@@ -161,6 +165,15 @@ async function main(argv: string[]): Promise<number> {
         console.log(`seed ${seed}  digest ${digest}  ${cell.wait}; ${cell.end}; ${result}`);
       }
       runs++;
+      continue;
+    }
+    if (asked.hasSessions) {
+      const plan = drawSessionPlan(seed);
+      const problems = problemsOf(await runSessions(plan, print));
+      runs++;
+      if (problems.length > 0) failed.push(String(seed));
+      const shown = [JSON.stringify(plan), ...problems.slice(0, MAX_PROBLEMS_SHOWN)];
+      console.log(`seed ${seed}  ${problems.length === 0 ? 'ok' : `FAIL ${shown.join('\n  ')}`}`);
       continue;
     }
     if (asked.operators !== null) {

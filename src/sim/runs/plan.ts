@@ -95,7 +95,7 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
   // A long script makes each turn of the event loop last 60 ms. Short turns would then slow a healthy link to 11 KB/s.
   if (has('scripts')) delete limits['link-turn-bytes'];
   // A long script can make its node hand over its keys. A few cached replies can't prove that the script wrote nothing.
-  if (has('scripts')) delete limits['reply-cache-slots'];
+  if (has('scripts')) delete limits['reply-cache-ring-bytes'];
   // A link between sites would carry one small fragment in each round trip, which is less than the clients write.
   if (has('parts') && typeof nodes !== 'number') delete limits['link-hold-bytes'];
   const placements: Placement[] = [];

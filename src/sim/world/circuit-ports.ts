@@ -1,4 +1,4 @@
-/** The ports of the client core (`connect/core/ports`) on the simulated network, for one program on a host of its own. */
+/** The ports of the client core (`connect/wire/ports`) on the simulated network, for one program on a host of its own. */
 import type { Address, Ports, Socket, SocketHandler, Timer } from '../../connect/wire/ports.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
 import type { Connection } from '../../ports/transport.ts';
@@ -26,6 +26,10 @@ export class CircuitPorts implements Ports {
 
   now(): number {
     return this.time.monotonic();
+  }
+
+  wall(): number {
+    return this.time.now();
   }
 
   random(): number {

@@ -1,53 +1,14 @@
 // @isolation simulated
 /** The client core on a simulated cluster: what its programs see while nodes stop and die, and while links break. */
 import assert from 'node:assert/strict';
-import { Circuit } from '../../../connect/core/circuit.ts';
 import { Upstream } from '../../../connect/core/upstream.ts';
 import { Party } from '../../../connect/watch/choice.ts';
 import { MAX_DIALS } from '../../../connect/watch/dials.ts';
-import { encode } from '../../../connect/wire/values.ts';
+import { Program } from '../../clients/program.ts';
 import { CLIENT_PORT, type Machine, SimCluster } from '../../cluster.ts';
 import { bulkSeeds, laterTest, longTest, test, tiers } from '../../effort.ts';
 import { CircuitPorts } from '../../world/circuit-ports.ts';
-import { ErrorReply, Push, type Resp, RespReader } from '../../world/resp-reader.ts';
-
-const OPTIONS = {
-  patienceMs: 30_000,
-  silenceMs: 6000,
-  resends: true,
-  afterGap: 'resubscribe',
-  maxRequestBytes: 1e6,
-  maxPendingBytes: 1e6,
-} as const;
-
-class Program {
-  readonly circuit: Circuit;
-  readonly messages: string[] = [];
-  private readonly waiting: ((reply: Resp) => void)[] = [];
-
-  constructor({ upstream, party, ports }: Stage) {
-    const reader = new RespReader();
-    const onReplies = (bytes: Buffer) => {
-      for (const reply of reader.read(bytes.toString('latin1'))) {
-        if (reply instanceof Push) this.messages.push(String(reply.items[2]));
-        else this.waiting.shift()!(reply instanceof ErrorReply ? reply.message.split(' ')[0] : reply);
-      }
-    };
-    this.circuit = new Circuit(
-      upstream,
-      party,
-      ports,
-      { onReplies, onClose: (error) => assert.ifError(error) },
-      OPTIONS,
-    );
-  }
-
-  /** Sends a pipeline. An error becomes its code. */
-  send(...lines: string[]): Promise<Resp[]> {
-    this.circuit.write(Buffer.concat(lines.map((line) => encode(line.split(' ')))));
-    return Promise.all(lines.map(() => new Promise<Resp>((resolve) => this.waiting.push(resolve))));
-  }
-}
+import type { Resp } from '../../world/resp-reader.ts';
 
 class Stage extends SimCluster {
   readonly ports: CircuitPorts;

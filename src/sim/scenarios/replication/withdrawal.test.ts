@@ -31,8 +31,7 @@ test('a write that the replicas have taken stands, though a later one of its tic
     await own.call(first.address, ['PING'], 1000);
     await other.call(second.address, ['PING'], 1000);
     // the others take no forwarded write of it, as after a withdrawal
-    for (const m of cluster.machines.filter((x) => x !== first))
-      m.server!.routing!.cluster.replyCache.isFenced = () => true;
+    for (const m of cluster.machines.filter((x) => x !== first)) m.server!.routing!.cluster.fences.has = () => true;
     cluster.pause(first);
     const mine = own.call(first.address, ['INCR', 'k'], 8000);
     await cluster.time.sleep(20);

@@ -1,0 +1,51 @@
+/**
+ * A link's side of its *session*, in which the circuit and the node both count the requests. After a loss, another node
+ * can tell what has become of each (`resolution.ts`). A session belongs to one login, and to what its node covered then.
+ */
+import type { Value } from '../wire/values.ts';
+
+export const OPEN_SESSION = ['DYNAMO', 'SESSION'];
+
+/** Where a request stands in its session. The requests that leave together share the two times. */
+export interface Sending {
+  /** The token, which is null until the node has given it, or if the node has refused. */
+  readonly session: { token: string | null };
+  /** The time on the monotonic clock and on the wall clock, in ms. */
+  readonly at: number;
+  readonly wallAt: number;
+}
+
+export class LinkSession {
+  /** The session that the next request belongs to. */
+  current: Sending['session'] = { token: null };
+  /** The number of requests that have been sent in it. */
+  count = 0;
+  /** True until the node has answered the request for a session. A write must wait, or nobody could ask for it. */
+  isOpening = false;
+  /** What the node offered when it was last asked. It is null if that was not known, and undefined before a new login. */
+  private offered: number | null | undefined;
+
+  /** Returns true if a session should be asked for before the next request. */
+  isDue(offered: number | null): boolean {
+    if (this.isOpening || offered === this.offered || (offered === null && this.offered !== undefined)) return false;
+    // The first report only confirms what the node has already granted.
+    const isKnown = offered === 0 || (this.offered === null && this.current.token !== null);
+    if (isKnown) this.offered = offered;
+    return !isKnown;
+  }
+
+  /** Notes that the request for a session leaves. */
+  begin(offered: number | null): void {
+    [this.current, this.count, this.isOpening, this.offered] = [{ token: null }, 0, true, offered];
+  }
+
+  onReply(reply: Value): void {
+    this.isOpening = false;
+    if (typeof reply === 'string') this.current.token = reply;
+  }
+
+  /** Notes that a command leaves which may change the user. The later requests are not covered by the present token. */
+  onLogin(): void {
+    this.offered = undefined;
+  }
+}

@@ -1,0 +1,246 @@
+/**
+ * The sessions whose home this node is. It opens and closes them, and decides whether a stamped command may run.
+ *
+ * Invariant: no command of a session changes anything on this node once this node knows of the session's fence, or while
+ * it could have missed that fence (`renewal.ts`).
+ */
+import { ReplyError, SESSION_OVER } from '../../base/errors.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Fences } from '../../cluster/replication/fences.ts';
+import {
+  BEGUN,
+  CLOSED,
+  FINAL,
+  READ,
+  REMEMBER_MS,
+  type ReplyCache,
+  SMALL_REPLY_BYTES,
+  UNSURE,
+} from '../../cluster/replication/reply-cache.ts';
+import type { Command } from '../../commands/core/table.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Client } from '../../session/client.ts';
+import { recordedStamp, Session, type Stamp } from '../../session/stamp.ts';
+import type { Outcome, Runner, SessionGate, Standing, Ticket } from '../execution/runner.ts';
+import { Notes } from './notes.ts';
+import { ALL_KEYS, NO_KEYS, type Placement } from './placement.ts';
+import { Renewal } from './renewal.ts';
+import { WithheldErrors } from './withheld-errors.ts';
+
+export const NOT_OFFERED = new ReplyError(
+  'NOSESSION this node has no majority, a member runs an older release, or there is neither a key group nor write-min-nodes 2',
+);
+/** The id of the record of a session's end, which is above every mark. */
+const LAST_MARK = 2 ** 52;
+const MAX_SERIAL = 2 ** 32 - 1;
+
+export interface Records {
+  readonly replyCache: ReplyCache;
+  readonly fences: Fences;
+}
+
+export class Homes implements SessionGate {
+  readonly tag: number;
+  /** The number of sessions since the start. */
+  opened = 0;
+  /** The connections that have a session, by its serial. */
+  readonly clients = new Map<number, Client>();
+  private lastClosedAt = Number.NEGATIVE_INFINITY;
+  private waiting: Ticket[] = [];
+  private readonly runner: Runner;
+  private readonly cluster: Cluster | null;
+  private readonly records: Records;
+  private readonly placement: Placement;
+  /** These three are null on a node without peers. */
+  private readonly renewal: Renewal | null;
+  private readonly withheld: WithheldErrors | null;
+  private readonly notes: Notes | null;
+  private readonly dismiss: (client: Client) => void;
+
+  /** @param dismiss closes a client behind the replies that it is due, and tells it that its other requests have not run */
+  constructor(
+    runner: Runner,
+    cluster: Cluster | null,
+    records: Records,
+    placement: Placement,
+    dismiss: (client: Client) => void,
+  ) {
+    this.runner = runner;
+    this.cluster = cluster;
+    this.records = records;
+    this.placement = placement;
+    this.dismiss = dismiss;
+    this.tag = Number.parseInt(runner.server.runId.slice(0, 8), 16) || 1;
+    this.renewal = cluster && new Renewal(runner, cluster, placement, this);
+    this.withheld = cluster && new WithheldErrors(runner, cluster, this.renewal!, ({ serial }) => this.kill(serial));
+    this.notes = cluster && new Notes(cluster);
+    cluster?.events.sweep.add(() => {
+      if (this.isInUse) this.sweep();
+    });
+  }
+
+  // ------------------------------------------------------------------ opening and closing
+
+  /** The coverage that a new session would have. */
+  get coverage(): number {
+    const isBarred = this.renewal?.isIsolated || this.cluster?.status.isExpelled || this.opened === MAX_SERIAL;
+    return isBarred ? NO_KEYS : this.placement.coverage;
+  }
+
+  /** The commands of a closed session may still be under way. */
+  get isInUse(): boolean {
+    return this.clients.size > 0 || this.runner.clock.monotonic() - this.lastClosedAt < REMEMBER_MS;
+  }
+
+  /** Opens a session on a connection, in place of the one that it has. */
+  open(client: Client): Session {
+    const { coverage } = this;
+    this.close(client);
+    if (coverage === NO_KEYS) throw NOT_OFFERED;
+    client.session = new Session(this.tag, ++this.opened, this.runner.clock.monotonic(), coverage === ALL_KEYS);
+    this.clients.set(this.opened, client);
+    return client.session;
+  }
+
+  /** Takes its session from a connection. The commands that have begun go on. */
+  close(client: Client): void {
+    const { session } = client;
+    if (session === null) return;
+    client.session = null;
+    this.clients.delete(session.serial);
+    this.lastClosedAt = session.closedAt = this.runner.clock.monotonic();
+    this.records.replyCache.record(this.tag, session.serial, LAST_MARK, CLOSED, Buffer.from(String(session.count)));
+  }
+
+  private kill(serial: number): void {
+    const client = this.clients.get(serial);
+    if (client !== undefined) this.runner.server.closeClient(client, false);
+  }
+
+  /** Fences a session of any node. Returns false if this node has no room for the fence. */
+  fence(tag: number, serial: number): boolean {
+    const client = tag === this.tag ? this.clients.get(serial) : undefined;
+    if (client !== undefined) {
+      client.session!.isFenced = true;
+      this.kill(serial);
+    }
+    return this.records.fences.addSession(tag, serial);
+  }
+
+  onFenced(serial: number): void {
+    if (!this.fence(this.tag, serial)) throw new Error('a renewal must not count without its fences');
+  }
+
+  onRenewed(): void {
+    this.runner.timers.endOfTick(() => this.sweep());
+  }
+
+  /** Renews the sessions if that is due, and lets those commands go on that need not wait any longer. */
+  sweep(): void {
+    const { renewal, runner } = this;
+    if (renewal === null) return;
+    renewal.sweep();
+    this.withheld!.sweep();
+    if (this.waiting.length === 0) return;
+    if (renewal.isCurrent || renewal.isIsolated) for (const ticket of this.waiting.splice(0)) runner.retry(ticket);
+    else runner.timers.stir?.();
+  }
+
+  // ------------------------------------------------------------------ commands
+
+  standingOf(session: Session): Standing {
+    if (this.isFenced(session)) return 'void';
+    const { coverage } = this.placement;
+    if (coverage === NO_KEYS || (session.coversOrdinary && coverage !== ALL_KEYS)) return 'void';
+    return this.renewal?.standingOf(session) ?? 'valid';
+  }
+
+  /** A fence finds a closed session only through the table of fences, which may have dropped it since. */
+  private isFenced(session: Session): boolean {
+    const { fences } = this.records;
+    if (session.closedAt !== Number.POSITIVE_INFINITY)
+      session.isFenced ||= fences.hasSession(this.tag, session.serial) || fences.completeSince > session.closedAt;
+    return session.isFenced;
+  }
+
+  admit(client: Client, stamp: Stamp, command: Command, argv: Argv): Outcome {
+    const { runner } = this;
+    const { home } = stamp;
+    if (home === null ? this.records.fences.hasSession(stamp.tag, stamp.serial) : this.isFenced(home))
+      return runner.refuseNow(client, SESSION_OVER);
+    if (this.placement.isAlone) {
+      stamp.isCovered = true;
+      return 'run';
+    }
+    if (home !== null) this.classify(stamp, home, command, argv);
+    if (!stamp.isCovered) return 'run';
+    const standing = home === null ? 'valid' : this.standingOf(home);
+    if (standing === 'pending') {
+      if (this.waiting.push(runner.suspend(client, argv, 'session')) === 1) runner.timers.endOfTick(() => this.sweep());
+      return 'wait';
+    }
+    if (standing === 'void') return command.mayReplicate ? this.turnAway(client, argv, home!) : 'run';
+    // A script that flushes is rehearsed first.
+    if (stamp.note === 'made' || (stamp.note === 'none' && !client.progress?.isRehearsed)) return 'run';
+    const ticket = runner.suspend(client, argv, 'session');
+    void this.notes!.leave(stamp).then((isMade) => {
+      if (!isMade) return runner.failWaiting(ticket, SESSION_OVER);
+      stamp.note = 'made';
+      runner.retry(ticket);
+    });
+    return 'wait';
+  }
+
+  private classify(stamp: Stamp, home: Session, command: Command, argv: Argv): void {
+    const { groupGuard, table } = this.runner;
+    const { group, isMixed } = groupGuard;
+    const isLogged = group !== null && this.cluster!.groups.at(group.slot) !== null;
+    const hasKeys =
+      command.keyed && !command.local && (command.onlyKey > 0 || !!table.keyPositions(command.spec, argv)?.length);
+    const isRecorded = isLogged || (hasKeys && home.coversOrdinary);
+    stamp.isCovered = isRecorded || isMixed;
+    if (!command.mayReplicate || isLogged) return;
+    home.lastOrdinary = Math.max(home.lastOrdinary, stamp.mark);
+    if (!isRecorded) home.lastUncovered = Math.max(home.lastUncovered, stamp.mark);
+  }
+
+  /** Keeps a write of a void session from running. If its client can send it again, that client sees no error. */
+  private turnAway(client: Client, argv: Argv, session: Session): Outcome {
+    const { runner } = this;
+    const waiter = client.onBehalfOf;
+    if (waiter !== null && waiter.suspension.blockId !== 0) runner.blocking.dismiss(waiter);
+    if (client.origin !== 'connection') return runner.refuseNow(client, SESSION_OVER);
+    runner.suspend(client, argv, 'session');
+    session.count--;
+    this.dismiss(client);
+    return 'wait';
+  }
+
+  needsNote(stamp: Stamp, command: Command): boolean {
+    const { publisher, effects, keys, hasFlushed } = this.runner;
+    if (!publisher.hasPublished || effects === null || !stamp.isCovered || stamp.note === 'made') return false;
+    const isLogged = this.runner.groupGuard.group !== null;
+    if (this.cluster === null || (this.placement.isAlone && !isLogged)) return false;
+    if (!command.usesAnyKey || keys.outbox!.count > 0 || hasFlushed) return false;
+    if (!this.placement.isAlone) {
+      stamp.note = 'needed';
+      return true;
+    }
+    this.records.replyCache.record(stamp.tag, stamp.serial, stamp.mark, BEGUN, UNSURE);
+    return false;
+  }
+
+  /** A node that is alone records each reply at once, because nothing can roll it back. A group has its receipts. */
+  onRan(stamp: Stamp, command: Command, buf: Buffer, start: number, end: number): void {
+    const { cluster, runner } = this;
+    if (!this.placement.isAlone || !(command.mayReplicate || command.keyed)) return;
+    const { group } = runner.groupGuard;
+    if (group !== null && cluster?.groups.at(group.slot)) return;
+    if (end > start && recordedStamp(stamp, command.blocks, buf, start) === null) return;
+    const { tag, serial, mark } = stamp;
+    const { replyCache } = this.records;
+    if (command.mayReplicate)
+      replyCache.record(tag, serial, mark, FINAL, buf, start, stamp.keeps(end - start) ? end : start);
+    else if (end - start <= SMALL_REPLY_BYTES.value) replyCache.record(tag, serial, mark, READ, buf, start, end);
+  }
+}

@@ -1,0 +1,74 @@
+/**
+ * Says where the records of a command are kept, and since when that has been so. The answer depends on the members and on
+ * the key groups. A missing record proves nothing across a change of either, because it may be in another place.
+ */
+import { hash32 } from '../../base/hash.ts';
+import { SESSIONS_VERSION } from '../../cluster/bus/handshake.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Runner } from '../execution/runner.ts';
+
+type RunnerView = Pick<Runner, 'server' | 'keys' | 'clock'>;
+
+/** Whose writes leave records: none, those to the keys of groups, or those to all keys. `DYNAMO PROBE` has this number. */
+export const [NO_KEYS, GROUP_KEYS, ALL_KEYS] = [0, 1, 2];
+
+export class Placement {
+  private seen = { signature: -1, since: 0 };
+  private ofRing = { epoch: -1, owners: 0, isReplicated: false };
+  private ofPeers = { epoch: -1, hasOlder: false };
+  private readonly runner: RunnerView;
+  private readonly cluster: Cluster | null;
+
+  constructor(runner: RunnerView, cluster: Cluster | null) {
+    this.runner = runner;
+    this.cluster = cluster;
+  }
+
+  /** True if no other node holds keys, so that this node records everything by itself. */
+  get isAlone(): boolean {
+    return this.cluster === null || this.cluster.ring.isSole(this.cluster.self);
+  }
+
+  get coverage(): number {
+    const { cluster } = this;
+    if (this.isAlone) return ALL_KEYS;
+    if (cluster!.ring.layout === null || this.hasOlderPeer) return NO_KEYS;
+    if (cluster!.routes.writeMin() > 1 && this.ring.isReplicated) return ALL_KEYS;
+    return cluster!.groups.all.length > 0 ? GROUP_KEYS : NO_KEYS;
+  }
+
+  /** A hash of the nodes that hold keys. */
+  get owners(): number {
+    return this.ring.owners;
+  }
+
+  /** An older node would run a forwarded command without its stamp. A node without a link gets no command. */
+  private get hasOlderPeer(): boolean {
+    const { peers } = this.cluster!;
+    if (this.ofPeers.epoch !== peers.epoch) {
+      const hasOlder = [...peers.byId.values()].some(({ link }) => link !== null && link.version < SESSIONS_VERSION);
+      this.ofPeers = { epoch: peers.epoch, hasOlder };
+    }
+    return this.ofPeers.hasOlder;
+  }
+
+  private get ring() {
+    const ring = this.cluster?.ring;
+    if (ring === undefined || ring.epoch === this.ofRing.epoch) return this.ofRing;
+    let isReplicated = true;
+    for (let partition = 0; partition < ring.partitions && isReplicated; partition++)
+      isReplicated = Math.min(ring.homes(partition).length, ring.targetHomes(partition).length) > 1;
+    return (this.ofRing = { epoch: ring.epoch, owners: hash32([...ring.owners].sort().join()), isReplicated });
+  }
+
+  /** Returns a hash of the placement, and the monotonic time since which it has held. Call it a few times a second. */
+  observe(): { readonly signature: number; readonly since: number } {
+    const { keys, clock, server } = this.runner;
+    const { owners, isReplicated } = this.ring;
+    const logged = keys.groups.list.map(({ slot }) => this.cluster?.groups.at(slot) === null);
+    const signature = hash32([owners, isReplicated, keys.groups.hash, logged].join());
+    if (signature !== this.seen.signature || server.listChanges.move !== null)
+      this.seen = { signature, since: clock.monotonic() };
+    return this.seen;
+  }
+}

@@ -1,0 +1,146 @@
+/**
+ * Keeps a home from running the commands of a session that was fenced without its knowledge.
+ *
+ * A fence reaches a majority of the members, but perhaps not the home. While the home's routes stay the same, the nodes
+ * that it uses refuse the session by themselves. A new link, a stall and a new ballot of a group each begin an *epoch* of
+ * the routes. The commands of all sessions then wait until a majority has said which sessions it has fenced. A member
+ * counts for a session only if it has forgotten no fence since the last renewal, or since that session was opened.
+ */
+import { breaks } from '../../base/planted-bugs.ts';
+import { ASK_RENEWAL } from '../../cluster/bus/rpc.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import { MIN_SESSION_FENCE_MS } from '../../cluster/replication/fences.ts';
+import { mayBeOutvoted, reachesMajority } from '../../services/failover/standing.ts';
+import type { Session } from '../../session/stamp.ts';
+import type { Runner, Standing } from '../execution/runner.ts';
+import type { Placement } from './placement.ts';
+
+/** A home without a majority holds the commands of its sessions for this many ms, in which their clients can leave. */
+export const HOLD_MS = 3000;
+const ASK_MS = 500;
+/** The pause between two attempts, and between two renewals within one epoch, in ms. */
+const RETRY_MS = 50;
+const RENEW_MS = 10_000;
+/** A renewal holds for this many ms, which is less than any member keeps a fence. */
+const LEASE_MS = MIN_SESSION_FENCE_MS / 2;
+const NO_EPOCH = -1;
+
+interface Listener {
+  /** The tag of this node's sessions. */
+  readonly tag: number;
+  /** True if any session may still have a command. */
+  readonly isInUse: boolean;
+  onFenced(serial: number): void;
+  onRenewed(): void;
+}
+
+export class Renewal {
+  /** The last renewal: its epoch, when it was asked for, and the members of that moment. */
+  private epoch = NO_EPOCH;
+  private renewedAt = Number.NEGATIVE_INFINITY;
+  private members: readonly string[] = [];
+  /** A session that was opened before this monotonic time may have a fence that nobody remembers. */
+  private validFrom = Number.NEGATIVE_INFINITY;
+  /** The last attempt. It has no effect once another has replaced it. */
+  private attempt = { epoch: NO_EPOCH, at: Number.NEGATIVE_INFINITY, isOver: true };
+  /** Since when this node has lacked a majority or a renewal, or null. */
+  private doubtedSince: number | null = null;
+  private readonly runner: Pick<Runner, 'clock' | 'timers'>;
+  private readonly cluster: Cluster;
+  private readonly placement: Placement;
+  private readonly listener: Listener;
+
+  constructor(runner: Pick<Runner, 'clock' | 'timers'>, cluster: Cluster, placement: Placement, listener: Listener) {
+    this.runner = runner;
+    this.cluster = cluster;
+    this.placement = placement;
+    this.listener = listener;
+    cluster.rpc.on(ASK_RENEWAL, (_, reader, writer) => {
+      writer.u32(placement.owners);
+      writer.f64(runner.clock.monotonic() - cluster.fences.completeSince);
+      for (const serial of cluster.fences.sessionsOf(reader.u32())) writer.u32(serial);
+    });
+  }
+
+  get isCurrent(): boolean {
+    return this.epoch === this.cluster.routes.epoch;
+  }
+
+  /** True if waiting helps no client: it has had its time to leave, or no other node has a majority either. */
+  get isIsolated(): boolean {
+    const { cluster, doubtedSince } = this;
+    if (doubtedSince === null || (this.isCurrent && reachesMajority(cluster))) return false;
+    const isLast = !reachesMajority(cluster) && !cluster.readiness.isStarting && !mayBeOutvoted(cluster);
+    return isLast || this.runner.clock.monotonic() - doubtedSince > HOLD_MS;
+  }
+
+  standingOf({ openedAt }: Session): Standing {
+    if (breaks.skipsRenewal) return 'valid';
+    if (openedAt < this.validFrom) return 'void';
+    return this.isCurrent ? 'valid' : this.isIsolated ? 'void' : 'pending';
+  }
+
+  /** Demands a renewal that begins after this call. */
+  expire(): void {
+    this.epoch = NO_EPOCH;
+    this.attempt = { epoch: NO_EPOCH, at: 0, isOver: true };
+  }
+
+  /** Begins a renewal if one is due. */
+  sweep(): void {
+    const { cluster, listener, attempt } = this;
+    const now = this.runner.clock.monotonic();
+    if (now - this.renewedAt > LEASE_MS) this.epoch = NO_EPOCH;
+    if (reachesMajority(cluster) && (this.isCurrent || !listener.isInUse)) this.doubtedSince = null;
+    else this.doubtedSince ??= now;
+    if (!listener.isInUse || (this.isCurrent && now - this.renewedAt < RENEW_MS)) return;
+    if (attempt.epoch !== cluster.routes.epoch || (attempt.isOver && now - attempt.at >= RETRY_MS)) this.renew(now);
+  }
+
+  private renew(now: number): void {
+    const { ring, peers, routes, rpc, self } = this.cluster;
+    const { listener, placement } = this;
+    const { members } = ring;
+    const attempt = { epoch: routes.epoch, at: now, isOver: false };
+    this.attempt = attempt;
+    /** For each node that has responded, the time since which it has forgotten no fence. */
+    const sinces = new Map([[self, Number.NEGATIVE_INFINITY]]);
+    const asked = [...new Set([...members, ...this.members])].filter((id) => id !== self && peers.isHealthy(id));
+    let unanswered = asked.length;
+    const count = () => {
+      if (attempt.isOver || attempt !== this.attempt) return;
+      const since = quorumSince(members, sinces);
+      // After a change of members, the fence may be with a majority of either set.
+      const isSeamless = Math.max(since, quorumSince(this.members, sinces)) <= this.renewedAt;
+      if (!isSeamless && unanswered > 0) return;
+      attempt.isOver = true;
+      if (since === Number.POSITIVE_INFINITY) return;
+      const hasChanged = this.members.length > 0 && this.members.join() !== members.join();
+      if (!isSeamless) this.validFrom = Math.max(this.validFrom, since, hasChanged ? placement.observe().since : since);
+      [this.epoch, this.renewedAt, this.members, this.doubtedSince] = [attempt.epoch, attempt.at, members, null];
+      listener.onRenewed();
+    };
+    for (const id of asked)
+      rpc
+        .call(peers.get(id), ASK_RENEWAL, (writer) => writer.u32(listener.tag), ASK_MS)
+        .then((reader) => {
+          // A majority must know every node that this one writes to, or nobody would ask that node for its records.
+          const agrees = reader.u32() === placement.owners;
+          const since = this.runner.clock.monotonic() - reader.f64();
+          while (!reader.done) listener.onFenced(reader.u32());
+          if (agrees) sinces.set(id, since);
+        })
+        .catch(() => {})
+        .then(() => {
+          unanswered--;
+          count();
+        });
+    count();
+  }
+}
+
+/** Returns the time since which a majority of these members has forgotten no fence. It is infinite without a majority. */
+function quorumSince(members: readonly string[], sinces: ReadonlyMap<string, number>): number {
+  const times = members.map((id) => sinces.get(id) ?? Number.POSITIVE_INFINITY);
+  return times.sort((a, b) => Number(a > b) - Number(a < b))[members.length >> 1] ?? Number.NEGATIVE_INFINITY;
+}

@@ -1,0 +1,114 @@
+/** Implements `DYNAMO RESOLVE`: fences a session on the members, and collects their reports for `verdicts.ts`. */
+import { RetryableError } from '../../base/errors.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Verdict } from '../../services/context.ts';
+import { markOf } from '../../session/stamp.ts';
+import type { Runner } from '../execution/runner.ts';
+import { FENCE_MS } from '../forwarding/member-calls.ts';
+import type { SessionName } from './tokens.ts';
+import { type Unit, unitsOf } from './units.ts';
+import { type Evidence, verdictsOf } from './verdicts.ts';
+import type { Question, Report, Witness } from './witness.ts';
+
+const NO_MAJORITY = new RetryableError('TRYAGAIN this node can not fence the session at the moment; ask another node');
+/** The longest wait for the election of a group's coordinator, in ms. */
+const ELECTION_MS = 4000;
+/** How long a home that seems healthy is waited for if its report might remove a doubt, in ms. */
+const HOME_MS = 250;
+const POLL_MS = 5;
+
+export class Resolver {
+  private readonly runner: Runner;
+  private readonly cluster: Cluster | null;
+  private readonly witness: Witness;
+  private readonly ownTag: number;
+
+  constructor(runner: Runner, cluster: Cluster | null, witness: Witness, ownTag: number) {
+    this.runner = runner;
+    this.cluster = cluster;
+    this.witness = witness;
+    this.ownTag = ownTag;
+  }
+
+  /**
+   * @param first the number of the first request
+   * @param sentAt a monotonic time before which that request was not sent
+   */
+  async resolve(name: SessionName, first: number, sentAt: number, requests: readonly Buffer[]): Promise<Verdict[]> {
+    const { cluster, runner } = this;
+    const { tag, serial, home, coversOrdinary } = name;
+    const units = unitsOf(runner.table, requests);
+    const question = { tag, serial, from: markOf(first), sentAt };
+    const members = cluster?.ring.members ?? [runner.server.nodeId];
+    const owners = [...(cluster?.ring.owners ?? members)];
+    const [nodes, groups] = [new Map<string, Report>(), new Map<string, Report>()];
+    const evidence: Evidence = {
+      ...{ first, sentAt, home, coversOrdinary, members, owners, nodes, groups },
+      isAlone: owners.length === 1 && tag === this.ownTag,
+      groupOf: (key) => cluster?.groups.at(runner.keys.groups.slotOf(key))?.name ?? '',
+      minimumOf: (key) =>
+        cluster!.routeOf(runner.keys.groups.slotOf(key), cluster!.majorityKeys.routesOf(key)).write.min,
+    };
+    const unanswered = new Set(owners);
+    for (const id of owners)
+      void this.witness.ask(id, '', question).then(
+        (report) => {
+          if (report !== null) nodes.set(id, report);
+          unanswered.delete(id);
+        },
+        () => unanswered.delete(id),
+      );
+    // The majority comes before the coordinators. A home that learns of a later ballot then also learns of the fence.
+    const hasMajority = () => 2 * members.filter((id) => nodes.has(id)).length > members.length;
+    await this.until(() => hasMajority() || unanswered.size === 0, FENCE_MS);
+    if (!hasMajority()) throw NO_MAJORITY;
+    const asked = [...groupsOf(units, evidence)].map((group) => this.askGroup(group, question, groups));
+    if ((await Promise.all(asked)).includes(false)) throw NO_MAJORITY;
+    const began = runner.clock.monotonic();
+    const isAwaited = (id: string) =>
+      id !== home || (cluster!.peers.isHealthy(id) && runner.clock.monotonic() - began < HOME_MS);
+    for (;;) {
+      const { size } = unanswered;
+      const verdicts = verdictsOf(units, evidence);
+      if (!verdicts.includes('DOUBT') && !verdicts.includes('SKIPPED')) return verdicts;
+      await this.until(() => unanswered.size < size || ![...unanswered].some(isAwaited), FENCE_MS);
+      if (unanswered.size === size) return verdicts;
+    }
+  }
+
+  /** Asks each node that is the group's coordinator in turn. Resolves with true when one of them has reported. */
+  private askGroup(name: string, question: Question, reports: Map<string, Report>): Promise<boolean> {
+    const asked = new Set<string>();
+    return this.until(() => {
+      const id = this.cluster!.groups.named(name)?.holderId ?? '';
+      if (reports.has(name) || id === '' || asked.has(id)) return reports.has(name);
+      asked.add(id);
+      void this.witness.ask(id, name, question).then(
+        (report) => {
+          if (report === null) asked.delete(id);
+          else reports.set(name, report);
+        },
+        () => {},
+      );
+      return false;
+    }, ELECTION_MS);
+  }
+
+  private async until(isDone: () => boolean, ms: number): Promise<boolean> {
+    const { clock, timers } = this.runner;
+    for (const end = clock.monotonic() + ms; !isDone(); ) {
+      if (clock.monotonic() >= end) return false;
+      await new Promise<void>((resolve) => timers.after(POLL_MS, resolve));
+    }
+    return true;
+  }
+}
+
+/** Returns the groups that the requests may have written to. */
+function groupsOf(units: readonly Unit[], evidence: Evidence): Set<string> {
+  const groups = new Set<string>();
+  for (const { keys, effect } of units)
+    if (effect !== 'none') for (const key of keys) groups.add(evidence.groupOf(key));
+  groups.delete('');
+  return groups;
+}

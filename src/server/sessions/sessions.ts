@@ -1,0 +1,93 @@
+/** Builds the parts of sessions (docs/internals/SESSIONS.md), and is what the commands and the metrics see of them. */
+import { ReplyError } from '../../base/errors.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import { Fences } from '../../cluster/replication/fences.ts';
+import { ReplyCache } from '../../cluster/replication/reply-cache.ts';
+import type { SessionService, Verdict } from '../../services/context.ts';
+import type { Client } from '../../session/client.ts';
+import type { Runner } from '../execution/runner.ts';
+import { Homes, type Records } from './homes.ts';
+import { Placement } from './placement.ts';
+import { Resolver } from './resolver.ts';
+import { readToken, tokenOf } from './tokens.ts';
+import { Witness } from './witness.ts';
+
+const NEEDS_SESSION = new ReplyError('ERR send DYNAMO SESSION on this connection first');
+const OWN_SESSION = new ReplyError('ERR a session can not be resolved on its own connection');
+/** The factor by which the client's clock may run slower than this node's. */
+const DRIFT = 1.01;
+
+export class Sessions implements SessionService {
+  readonly homes: Homes;
+  readonly verdicts = { reply: 0, again: 0, skipped: 0, doubt: 0 };
+  private readonly runner: Runner;
+  private readonly cluster: Cluster | null;
+  private readonly records: Records;
+  private readonly placement: Placement;
+  private readonly resolver: Resolver;
+
+  /**
+   * @param maxBytes the memory for each kind of record on a node without peers. A cluster has the records already.
+   * @param dismiss see `Homes`
+   */
+  constructor(runner: Runner, cluster: Cluster | null, maxBytes: number, dismiss: (client: Client) => void) {
+    const monotonic = () => runner.clock.monotonic();
+    this.runner = runner;
+    this.cluster = cluster;
+    this.records = cluster ?? {
+      replyCache: new ReplyCache(monotonic, maxBytes),
+      fences: new Fences(monotonic, maxBytes, false),
+    };
+    this.placement = new Placement(runner, cluster);
+    this.homes = new Homes(runner, cluster, this.records, this.placement, dismiss);
+    const witness = new Witness(runner, cluster, this.records, this.placement, this.homes);
+    this.resolver = new Resolver(runner, cluster, witness, this.homes.tag);
+  }
+
+  get coverage(): number {
+    return this.homes.coverage;
+  }
+
+  get stats(): SessionService['stats'] {
+    const { replyCache, fences } = this.records;
+    const receipts = this.cluster?.groups.all.reduce((sum, { requests }) => sum + requests.table.bytes, 0) ?? 0;
+    return {
+      open: this.homes.clients.size,
+      opened: this.homes.opened,
+      bytes: replyCache.bytes + fences.bytes + receipts,
+    };
+  }
+
+  open(client: Client): string {
+    const { server, store } = this.runner;
+    this.placement.observe();
+    const { tag, serial, coversOrdinary } = this.homes.open(client);
+    return tokenOf({ home: server.nodeId, tag, serial, coversOrdinary }, client.user!.name, store.tokens);
+  }
+
+  resolve(
+    client: Client,
+    token: string,
+    first: number,
+    ageMs: number,
+    requests: readonly Buffer[],
+  ): Promise<Verdict[]> {
+    const { session } = client;
+    if (session === null) throw NEEDS_SESSION;
+    const name = readToken(token, client.user!.name, this.runner.store.tokens);
+    if (name.tag === session.tag && name.serial === session.serial) throw OWN_SESSION;
+    // The client has measured the age after it had the token of its present session.
+    return this.resolver.resolve(name, first, session.openedAt - DRIFT * ageMs, requests).then((verdicts) => {
+      for (const verdict of verdicts)
+        this.verdicts[typeof verdict === 'string' ? (verdict.toLowerCase() as Lowercase<typeof verdict>) : 'reply']++;
+      return verdicts;
+    });
+  }
+
+  cron(): void {
+    this.records.replyCache.sweep();
+    this.records.fences.sweep();
+    this.placement.observe();
+    this.homes.sweep();
+  }
+}

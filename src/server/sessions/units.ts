@@ -1,0 +1,99 @@
+/** Reads the requests that a client passes to `DYNAMO RESOLVE`, and finds out what each of them may have done. */
+import type { Command, CommandTable } from '../../commands/core/table.ts';
+import { Argv } from '../../resp/argv.ts';
+import { RequestParser } from '../../resp/parser.ts';
+
+/**
+ * What a request may have done. A later value includes the earlier ones.
+ * - `none`: it has changed nothing but its connection.
+ * - `keys`: it may have written its keys.
+ * - `more`: it may have had an effect that only a node without other members records, as `PUBLISH` has.
+ * - `unknown`: it may have had an effect that nothing records, as `CONFIG SET` has.
+ */
+const EFFECTS = ['none', 'keys', 'more', 'unknown'] as const;
+export type Effect = (typeof EFFECTS)[number];
+
+/** One command, or a whole transaction. Its outcome is recorded under the number of its last request. */
+export interface Unit {
+  /** The positions of its first and its last request among those of `RESOLVE`. */
+  readonly first: number;
+  last: number;
+  readonly keys: string[];
+  effect: Effect;
+  /** True if it may use keys that it has not named: those of its own group, or any if it has named none. */
+  usesAnyKey: boolean;
+  /** True if its reply may follow a deadline, and its items may have been put back. */
+  readonly isBlocking: boolean;
+  /** True for a script or transaction, which may have left a note. */
+  readonly mayHaveNote: boolean;
+}
+
+const HARMLESS = new Set(
+  'ping echo time info select multi exec discard watch unwatch wait waitaof client|id client|caching'.split(' '),
+);
+
+const isRead = ({ spec, write }: Command) => spec.flags.includes('readonly') && !write;
+
+function effectOf(command: Command | null, keys: readonly string[]): Effect {
+  if (command === null) return 'unknown';
+  if (HARMLESS.has(command.fullName) || isRead(command)) return 'none';
+  // The commands of search run further commands, which have no stamp.
+  if ((!command.mayReplicate && !command.becomes) || command.group === 'search') return 'unknown';
+  return keys.length > 0 && !command.local ? 'keys' : 'more';
+}
+
+function usesAnyKey(command: Command | null, keys: readonly string[]): boolean {
+  if (command === null) return true;
+  if (HARMLESS.has(command.fullName)) return false;
+  return (
+    command.becomes || command.spec.findsKeys === true || (keys.length === 0 && (command.write || isRead(command)))
+  );
+}
+
+/** Returns the command and the keys of a request. The command is null if the bytes are not exactly one known command. */
+function parse(table: CommandTable, request: Buffer): { command: Command | null; keys: string[] } {
+  const sent = new Argv();
+  const isWhole = new RequestParser().next(sent, request, 0, request.length) === request.length && sent.argc > 0;
+  const argv = isWhole ? table.fromClient(sent) : null;
+  const command = argv && table.resolve(argv);
+  if (command === null) return { command, keys: [] };
+  const hasArity = command.arity > 0 ? argv!.argc === command.arity : argv!.argc >= -command.arity;
+  return { command, keys: hasArity ? table.keysOf(command, argv!) : [] };
+}
+
+export function unitsOf(table: CommandTable, requests: readonly Buffer[]): Unit[] {
+  const units: Unit[] = [];
+  let transaction: Unit | null = null;
+  for (const [i, request] of requests.entries()) {
+    const { command, keys } = parse(table, request);
+    const name = command?.fullName;
+    // An `EXEC` without its `MULTI` may have run anything.
+    const known = name === 'exec' && transaction === null ? null : command;
+    const isBlocking = known?.blocks ?? false;
+    const mayHaveNote = name === 'multi' || (known?.becomes ?? false);
+    const unit: Unit = transaction ?? {
+      first: i,
+      last: i,
+      keys: [],
+      effect: 'none',
+      usesAnyKey: false,
+      isBlocking,
+      mayHaveNote,
+    };
+    if (transaction === null) units.push(unit);
+    unit.last = i;
+    for (const key of keys) unit.keys.push(key);
+    unit.effect = EFFECTS[Math.max(EFFECTS.indexOf(unit.effect), EFFECTS.indexOf(effectIn(transaction, known, keys)))];
+    unit.usesAnyKey ||= usesAnyKey(known, keys);
+    if (name === 'multi') transaction = unit;
+    else if (name === 'exec' || name === 'discard' || name === 'reset') transaction = null;
+  }
+  for (const unit of units) if (unit.effect === 'keys' && unit.keys.length === 0) unit.effect = 'more';
+  return units;
+}
+
+/** The messages of a transaction with keys leave only after its write or its note, so they need no record of their own. */
+function effectIn(transaction: Unit | null, command: Command | null, keys: readonly string[]): Effect {
+  const effect = effectOf(command, keys);
+  return transaction !== null && effect === 'more' && command!.group === 'pubsub' ? 'keys' : effect;
+}

@@ -1,0 +1,144 @@
+/**
+ * Decides from the witnesses' reports what has become of each unanswered request of a session. These functions only read.
+ *
+ * Invariant: a request that may write gets `AGAIN` or `SKIPPED` only if every node that could know of its write has
+ * reported, has forgotten nothing since the request was sent, and accepts no write of the session any more.
+ */
+import { groupBy } from '../../base/lists.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import { CLOSED, FINAL, READ, type Recorded, TAKEN } from '../../cluster/replication/reply-cache.ts';
+import { splitDeadline } from '../../commands/collections/undelivered-pops.ts';
+import type { Verdict } from '../../services/context.ts';
+import { markOf } from '../../session/stamp.ts';
+import type { Unit } from './units.ts';
+import type { Report } from './witness.ts';
+
+const OK = Buffer.from('+OK\r\n');
+const QUEUED = Buffer.from('+QUEUED\r\n');
+/** The first character of an error reply: '-'. */
+const ERROR = 45;
+
+/** All that is known about a session. */
+export interface Evidence {
+  /** The number of the first request, and a time before which it was not sent. */
+  readonly first: number;
+  readonly sentAt: number;
+  readonly home: string;
+  readonly coversOrdinary: boolean;
+  /** True if the home has no other members, and still runs the process that has opened the session. */
+  readonly isAlone: boolean;
+  readonly members: readonly string[];
+  readonly owners: readonly string[];
+  /** The reports on ordinary keys by the id of their node, and those on groups by name. */
+  readonly nodes: ReadonlyMap<string, Report>;
+  readonly groups: ReadonlyMap<string, Report>;
+  /** Returns the name of the key's group, or '' for an ordinary key. */
+  groupOf(key: string): string;
+  /** Returns the number of replicas that must have a write to an ordinary key. */
+  minimumOf(key: string): number;
+}
+
+/** Returns a verdict for each request. */
+export function verdictsOf(units: readonly Unit[], evidence: Evidence): Verdict[] {
+  const records = [...evidence.nodes.values(), ...evidence.groups.values()].flatMap((report) => report.records);
+  const byMark = groupBy(records, ({ id }) => id);
+  const closed = records.find(({ kind, reply }) => kind === CLOSED && reply.length > 0);
+  const begun = closed === undefined ? Number.POSITIVE_INFINITY : Number(closed.reply.latin1Slice());
+  const [written, read] = [new UsedKeys(evidence), new UsedKeys(evidence)];
+  const verdicts: Verdict[] = [];
+  for (const unit of units.toReversed()) {
+    const at = (position: number, offset = 0) => byMark.get(markOf(evidence.first + position) + offset) ?? [];
+    let verdict: Verdict = 'AGAIN';
+    if (evidence.first + unit.first <= begun) verdict = outcomeOf(unit, at, evidence);
+    const hasRun = verdict !== 'AGAIN';
+    if (!hasRun && (written.meet(unit) || (unit.effect !== 'none' && read.meet(unit)))) {
+      // Another run would come after a later request, so the reply of the first is the only right one.
+      const reply = at(unit.last).findLast(({ kind }) => kind === READ)?.reply;
+      verdict = reply?.length ? reply : 'SKIPPED';
+      if (verdict !== 'SKIPPED') read.add(unit);
+    }
+    if (hasRun) written.add(unit);
+    for (let i = unit.last; i >= unit.first; i--)
+      verdicts.push(i === unit.last || typeof verdict === 'string' ? verdict : i === unit.first ? OK : QUEUED);
+  }
+  return verdicts.reverse();
+}
+
+/** @param at returns the records of the request at a position, or with the offset 1 those of its put-back */
+function outcomeOf(unit: Unit, at: (position: number, offset?: number) => Recorded[], evidence: Evidence): Verdict {
+  const effectsAt = (position: number, offset = 0) => at(position, offset).filter(({ kind }) => kind !== READ);
+  // If the home has refused the `MULTI`, the commands behind it have run one by one.
+  for (let i = unit.first; i < unit.last; i++) if (effectsAt(i).length > 0) return 'DOUBT';
+  const own = effectsAt(unit.last);
+  if (own.length === 0) return unit.effect === 'none' || wouldShow(unit, evidence.sentAt, evidence) ? 'AGAIN' : 'DOUBT';
+  const reply = replyOf(unit, own, evidence);
+  if (reply === null || !unit.isBlocking) return reply ?? 'DOUBT';
+  const putBack = effectsAt(unit.last, 1);
+  if (putBack.length > 0) return (replyOf(unit, putBack, evidence)?.[0] ?? ERROR) === ERROR ? 'DOUBT' : 'AGAIN';
+  // A node that has not reported may have put the items back, and they would then be delivered twice.
+  const isInGroup = evidence.groupOf(unit.keys[0]) !== '';
+  const poppedAt = own.reduce((latest, record) => Math.min(latest, record.at), Number.POSITIVE_INFINITY);
+  const mayBeBack = !wouldShow(unit, Math.max(evidence.sentAt, isInGroup ? poppedAt - 1 : poppedAt), evidence);
+  return mayBeBack ? 'DOUBT' : splitDeadline(reply)[1];
+}
+
+/** Returns the reply that the records of one write prove, or null. */
+function replyOf({ keys }: Unit, records: readonly Recorded[], evidence: Evidence): Buffer | null {
+  const known = records.filter(({ reply }) => reply.length > 0);
+  const final = known.findLast(({ kind }) => kind === FINAL);
+  if (final !== undefined) return final.reply;
+  // The home may have dropped its own copy, and have committed a competing write with the replicas that lack this one.
+  const taken = known.filter(({ kind }) => kind === TAKEN);
+  const isEnough = taken.length > 1 && keys.every((key) => taken.length >= evidence.minimumOf(key));
+  return isEnough || (taken.length > 0 && breaks.trustsOneReplica) ? taken[0].reply : null;
+}
+
+/** Returns true if the reports would have a record of any effect that the unit has had since this time. */
+function wouldShow({ effect, keys, mayHaveNote }: Unit, since: number, evidence: Evidence): boolean {
+  const { nodes, groups, home, owners, members, isAlone } = evidence;
+  const isComplete = (report: Report | undefined) =>
+    report !== undefined && (report.completeSince <= since || breaks.ignoresReach);
+  const reports = [...nodes.values(), ...groups.values()];
+  // Every member takes part in a change of the groups, so one that has seen no change is enough.
+  const isStable =
+    reports.every(({ signature }) => signature === reports[0].signature) &&
+    reports.some(({ stableSince }) => stableSince <= since);
+  if (effect === 'unknown' || (effect === 'more' && !isAlone) || !isStable || !owners.includes(home)) return false;
+  if (mayHaveNote && 2 * members.filter((id) => isComplete(nodes.get(id))).length <= members.length) return false;
+  const showsOrdinary = () =>
+    owners.length === 1
+      ? isAlone && isComplete(nodes.get(home))
+      : evidence.coversOrdinary && owners.every((id) => id === home || isComplete(nodes.get(id)));
+  const places = new Set(keys.map((key) => evidence.groupOf(key)));
+  if (effect === 'more') places.add('');
+  return [...places].every((group) => (group === '' ? showsOrdinary() : isComplete(groups.get(group))));
+}
+
+/** The keys that later requests have used, or may have used. */
+class UsedKeys {
+  private readonly keys = new Set<string>();
+  /** The groups of those keys, and the groups of which any key may have been used. '' stands for the ordinary keys. */
+  private readonly groups = new Set<string>();
+  private readonly wholeGroups = new Set<string>();
+  private hasAll = false;
+  private readonly evidence: Evidence;
+
+  constructor(evidence: Evidence) {
+    this.evidence = evidence;
+  }
+
+  add({ keys, usesAnyKey }: Unit): void {
+    this.hasAll ||= usesAnyKey && keys.length === 0;
+    for (const key of keys) {
+      this.keys.add(key);
+      this.groups.add(this.evidence.groupOf(key));
+      if (usesAnyKey) this.wholeGroups.add(this.evidence.groupOf(key));
+    }
+  }
+
+  meet({ keys, usesAnyKey }: Unit): boolean {
+    if (keys.length === 0) return usesAnyKey && (this.hasAll || this.keys.size > 0);
+    const groups = usesAnyKey ? this.groups : this.wholeGroups;
+    return this.hasAll || keys.some((key) => this.keys.has(key) || groups.has(this.evidence.groupOf(key)));
+  }
+}

@@ -1,0 +1,157 @@
+/**
+ * Both sides of `ASK_OUTCOMES`. The receiver fences a session, lets the session's writes that it has begun finish, and
+ * reports what it has recorded. It reports on ordinary keys, or as the coordinator of one key group on that group.
+ */
+import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
+import { ASK_OUTCOMES } from '../../cluster/bus/rpc.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import { BEGUN, FINAL, READ, type Recorded, type RecordKind, UNSURE } from '../../cluster/replication/reply-cache.ts';
+import type { Runner } from '../execution/runner.ts';
+import { FENCE_MS, MemberCalls } from '../forwarding/member-calls.ts';
+import type { Homes, Records } from './homes.ts';
+import type { Placement } from './placement.ts';
+
+/** How long a witness waits for its own writes of the session, and how often it looks, in ms. */
+const FINISH_MS = FENCE_MS / 2;
+const POLL_MS = 2;
+
+export interface Question {
+  readonly tag: number;
+  readonly serial: number;
+  /** The lowest mark of interest. */
+  readonly from: number;
+  /** No request of interest was sent before this time. */
+  readonly sentAt: number;
+}
+
+/** The times of a question and of a report are on the monotonic clock of the node that has them. */
+export interface Report {
+  /** The witness lacks no record of a command that has run after this time. */
+  readonly completeSince: number;
+  /** The witness's placement, and since when it has held. */
+  readonly signature: number;
+  readonly stableSince: number;
+  readonly records: readonly Recorded[];
+}
+
+export class Witness {
+  private readonly runner: Runner;
+  private readonly cluster: Cluster | null;
+  private readonly records: Records;
+  private readonly placement: Placement;
+  private readonly homes: Homes;
+  private readonly calls: MemberCalls | null;
+
+  constructor(runner: Runner, cluster: Cluster | null, records: Records, placement: Placement, homes: Homes) {
+    this.runner = runner;
+    this.cluster = cluster;
+    this.records = records;
+    this.placement = placement;
+    this.homes = homes;
+    const answer = async (reader: ByteReader, writer: ByteWriter) => {
+      const [group, tag, serial, from, spanMs] = [reader.str(), reader.u32(), reader.u32(), reader.u53(), reader.f64()];
+      const report = await this.testify(group, { tag, serial, from, sentAt: runner.clock.monotonic() - spanMs });
+      writeReport(writer, report, runner.clock.monotonic());
+    };
+    this.calls = cluster && new MemberCalls(cluster, runner.timers, ASK_OUTCOMES, answer);
+  }
+
+  /**
+   * Fences a session at the node `id`. Resolves with that node's report, or with null if it gives none.
+   * @param group the name of the group that the node coordinates, or '' for ordinary keys
+   */
+  async ask(id: string, group: string, question: Question): Promise<Report | null> {
+    const { clock, server } = this.runner;
+    if (id === server.nodeId) return this.testify(group, question).catch(() => null);
+    const askedAt = clock.monotonic();
+    const reader = await this.calls!.call(this.cluster!.peers.get(id), (writer) => {
+      writer.str(group);
+      writer.u32(question.tag);
+      writer.u32(question.serial);
+      writer.u53(question.from);
+      writer.f64(clock.monotonic() - question.sentAt + 2 * FENCE_MS);
+    });
+    return reader && readReport(reader, askedAt, clock.monotonic());
+  }
+
+  private async testify(group: string, question: Question): Promise<Report> {
+    // The caller may be a command's handler, and the commands of this tick have yet to be sealed.
+    const endOfTick = () => new Promise<void>((resolve) => this.runner.timers.endOfTick(resolve));
+    await endOfTick();
+    if (!this.homes.fence(question.tag, question.serial)) throw new Error('this node has no room for a further fence');
+    const { completeSince, records } = await (group === ''
+      ? this.ofOrdinaryKeys(question)
+      : this.ofGroup(group, question));
+    const { signature, since: stableSince } = this.placement.observe();
+    // Older records were not searched.
+    return { completeSince: Math.max(completeSince, question.sentAt), signature, stableSince, records };
+  }
+
+  private async ofOrdinaryKeys({ tag, serial, from, sentAt }: Question) {
+    const { cluster, runner } = this;
+    const { replyCache } = this.records;
+    const find = () => replyCache.find(tag, serial, from, sentAt);
+    let records = find();
+    const mayHaveWrites = tag === this.homes.tag || records.some(({ kind }) => kind === BEGUN);
+    const batch = mayHaveWrites ? cluster?.replicator.latestQuorumBatch : null;
+    if (batch?.isDone === false) {
+      for (let ms = 0; !batch.isDone && ms < FINISH_MS; ms += POLL_MS) await cluster!.sleep(POLL_MS);
+      records = find();
+    }
+    const { completeSince } = replyCache;
+    const { journal } = runner.store;
+    // The coordinator may drop a write, which leaves only the copies of the replicas.
+    if (records.length > 0 && journal.failure === null) await journal.flush();
+    if (journal.failure !== null)
+      records = records.map((record) => (record.kind > BEGUN ? record : { ...record, reply: UNSURE }));
+    return { completeSince, records };
+  }
+
+  private async ofGroup(name: string, { tag, serial, from, sentAt }: Question) {
+    const group = this.cluster!.groups.named(name);
+    if (!(await group?.confirm())) throw new Error('this node does not coordinate the group');
+    const { table } = group!.requests;
+    const records = table.ofSession(tag, serial, from, sentAt).map(
+      ({ receipt, isRider, seenAt }): Recorded => ({
+        id: receipt.sequence,
+        kind: isRider ? READ : FINAL,
+        at: seenAt,
+        reply: Buffer.from(receipt.reply ?? '', 'latin1'),
+      }),
+    );
+    return { completeSince: table.completeSince, records };
+  }
+}
+
+/** Clocks differ, so a report travels with ages in place of times. */
+function writeReport(
+  writer: ByteWriter,
+  { completeSince, signature, stableSince, records }: Report,
+  now: number,
+): void {
+  writer.f64(now - completeSince);
+  writer.u32(signature);
+  writer.f64(now - stableSince);
+  writeList(writer, records, ({ id, kind, at, reply }) => {
+    writer.u53(id);
+    writer.u8(kind);
+    writer.f64(now - at);
+    writer.varint(reply.length);
+    writer.bytes(reply);
+  });
+}
+
+/** The report was made between the two times. Each of its ages gets the one that proves less. */
+function readReport(reader: ByteReader, askedAt: number, now: number): Report {
+  return {
+    completeSince: now - reader.f64(),
+    signature: reader.u32(),
+    stableSince: now - reader.f64(),
+    records: readList(reader, () => ({
+      id: reader.u53(),
+      kind: reader.u8() as RecordKind,
+      at: askedAt - reader.f64(),
+      reply: Buffer.from(reader.rawStr(reader.varint()), 'latin1'),
+    })),
+  };
+}

@@ -1,0 +1,93 @@
+/**
+ * Names the commands of a *session*: a connection on which the client and its node, the session's *home*, both count the
+ * requests. After a failure the client asks another node what has become of them (docs/internals/SESSIONS.md).
+ */
+
+/** A longer reply is not recorded, which leaves its command in doubt. */
+export const MAX_RECORDED_BYTES = 1024 * 1024;
+
+/** A session as its home knows it. */
+export class Session {
+  /** A random number of the home's process, and the session's number in that process, from 1 on. */
+  readonly tag: number;
+  readonly serial: number;
+  /** In monotonic ms. `closedAt` is infinite while the session has its connection. */
+  readonly openedAt: number;
+  closedAt = Number.POSITIVE_INFINITY;
+  /** True if the writes to ordinary keys leave records. Those to the keys of a group always do. */
+  readonly coversOrdinary: boolean;
+  /** The number of requests that the home has begun. */
+  count = 0;
+  isFenced = false;
+  /** The marks of the last write outside of a group, and of the last one that leaves no record. */
+  lastOrdinary = 0;
+  lastUncovered = 0;
+
+  constructor(tag: number, serial: number, openedAt: number, coversOrdinary: boolean) {
+    this.tag = tag;
+    this.serial = serial;
+    this.openedAt = openedAt;
+    this.coversOrdinary = coversOrdinary;
+  }
+
+  nextStamp(): Stamp {
+    return new Stamp(this.tag, this.serial, markOf(++this.count), this);
+  }
+}
+
+/** Returns the mark of a request. The next mark is that of the write which puts the request's popped items back. */
+export const markOf = (number: number) => 2 * number;
+
+/** The name of one command of a session. It stays with the command when that is forwarded or runs again. */
+export class Stamp {
+  readonly tag: number;
+  readonly serial: number;
+  readonly mark: number;
+  /** Null on any other node than the home. */
+  readonly home: Session | null;
+  /** True if a missing record will count as proof that the command has had no effect. The home decides that. */
+  isCovered: boolean;
+  /** True for one part of a command that was split by key. The reply of a part is not that of the command. */
+  isPart = false;
+  /** The state of the command's note, which it needs for an effect that no write shows (`server/sessions/notes`). */
+  note: 'none' | 'needed' | 'made' = 'none';
+  /** True once an error of the command has been withheld (`server/sessions/withheld-errors`). */
+  wasWithheld = false;
+
+  constructor(tag: number, serial: number, mark: number, home: Session | null) {
+    this.tag = tag;
+    this.serial = serial;
+    this.mark = mark;
+    this.home = home;
+    this.isCovered = home === null;
+  }
+
+  forPart(): Stamp {
+    return Object.assign(new Stamp(this.tag, this.serial, this.mark, this.home), { isCovered: true, isPart: true });
+  }
+
+  forPutBack(): Stamp {
+    return new Stamp(this.tag, this.serial, this.mark + 1, this.home);
+  }
+
+  /** Returns true if a record may hold a reply of this length. */
+  keeps(bytes: number): boolean {
+    return !this.isPart && bytes <= MAX_RECORDED_BYTES;
+  }
+}
+
+/** Returns true if the reply at `at` is a RESP null. A blocking command with that reply has found nothing. */
+export const isNothing = (buf: Buffer, at = 0) => /^([*$]-1|_)\r\n/.test(buf.toString('latin1', at, at + 5));
+
+/**
+ * Returns the stamp under which a command's run is recorded, or null. All attempts of a blocking command share one stamp,
+ * so only the attempt that has found something is recorded.
+ * @param at where the command's reply begins
+ */
+export function recordedStamp(stamp: Stamp | null, blocks: boolean, buf: Buffer, at: number): Stamp | null {
+  if (stamp === null || !stamp.isCovered) return null;
+  return blocks && (buf[at] === ERROR || isNothing(buf, at)) ? null : stamp;
+}
+
+/** The first character of an error reply: '-'. */
+const ERROR = 45;

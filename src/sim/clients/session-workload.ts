@@ -1,0 +1,182 @@
+/**
+ * Programs on the real client core, whose every write can be counted. Most use a key for one request only, so a request
+ * that has run twice, or has run although its program was told otherwise, shows in the final value.
+ */
+import { Upstream } from '../../connect/core/upstream.ts';
+import { Party } from '../../connect/watch/choice.ts';
+import { type Verdict, verdict } from '../checkers/verdict.ts';
+import { CLIENT_PORT, mix, type SimCluster } from '../cluster.ts';
+import { CircuitPorts } from '../world/circuit-ports.ts';
+import { SeededRandom } from '../world/random.ts';
+import type { Resp } from '../world/resp-reader.ts';
+import { type Process, Program } from './program.ts';
+
+/** The prefix of the keys in a group, and that of the ordinary keys. */
+export const [GROUP, ORDINARY] = ['g:', 'o:'];
+const THINK_MS = 120;
+const INCR = "return(redis.call('INCR',KEYS[1]))";
+const PUBLISH = "redis.call('GET',KEYS[1]);redis.call('PUBLISH','news',ARGV[1]);return(1)";
+
+const isDoubt = (reply: Resp) => reply === 'INDOUBT';
+const isError = (reply: Resp) => typeof reply === 'string' && /^[A-Z]{3,}$/.test(reply) && reply !== 'QUEUED';
+
+export interface SimProcess extends Process {
+  readonly ports: CircuitPorts;
+}
+
+export class SessionWorkload {
+  readonly processes: SimProcess[];
+  /** The errors that programs have got, each with the prefix of its key, and the items that no program has got. */
+  readonly errors: { prefix: string; code: string }[] = [];
+  readonly lostItems: string[] = [];
+  /** For each key of one request, the reply to its increment. */
+  private readonly singles = new Map<string, Resp>();
+  private readonly pairs: [string, string][] = [];
+  /** For each prefix, the replies to the increments of its shared counter. */
+  private readonly shared = new Map<string, Resp[]>();
+  private readonly pushes = new Map<string, Resp>();
+  private readonly popped: string[] = [];
+  private readonly publishes = new Map<string, Resp>();
+  private readonly listeners: Program[] = [];
+  private readonly order = verdict('told replies fit one order');
+  private readonly loops: Promise<void>[] = [];
+  private isOver = false;
+  private lastName = 0;
+  private readonly prefixes: readonly string[];
+  private readonly random: SeededRandom;
+
+  constructor(cluster: SimCluster, seed: number, prefixes: readonly string[], processes: number) {
+    this.prefixes = prefixes;
+    this.random = new SeededRandom(mix(seed, 40));
+    const addresses = cluster.machines.map(({ host }) => ({ host, port: CLIENT_PORT }));
+    this.processes = Array.from({ length: processes }, (_, i) => {
+      const ports = new CircuitPorts(cluster.network, cluster.time, `10.4.0.${i + 1}`, mix(seed, 50 + i));
+      return { ports, party: new Party(i % 2 === 0), upstream: new Upstream(addresses, ports, null) };
+    });
+  }
+
+  start(): void {
+    for (const process of this.processes) {
+      const listener = new Program(process);
+      void listener.send('HELLO 3', 'SUBSCRIBE news');
+      this.listeners.push(listener);
+      const [writer, worker] = [new Program(process), new Program(process)];
+      // Two loops share one connection, so their requests overlap as in a busy program.
+      for (let i = 0; i < 2; i++) this.loop(process, (prefix) => this.write(writer, prefix));
+      this.loop(process, (prefix) => this.pop(worker, prefix));
+    }
+  }
+
+  async stop(): Promise<void> {
+    this.isOver = true;
+    await Promise.all(this.loops);
+  }
+
+  private loop({ ports }: SimProcess, step: (prefix: string) => Promise<void>): void {
+    const run = async () => {
+      while (!this.isOver) {
+        await step(this.random.pick(this.prefixes));
+        await new Promise<void>((resolve) => ports.after(THINK_MS * this.random.next() ** 2, resolve));
+      }
+    };
+    this.loops.push(run());
+  }
+
+  private async send(program: Program, prefix: string, ...lines: string[]): Promise<Resp[]> {
+    const replies = await program.send(...lines);
+    for (const reply of replies) if (isError(reply)) this.errors.push({ prefix, code: String(reply) });
+    return replies;
+  }
+
+  private expect(what: string, reply: Resp, right: Resp): void {
+    this.order.judged++;
+    if (reply !== right && !isError(reply)) this.order.problems.push(`${what} has replied ${reply}, and not ${right}`);
+  }
+
+  private async write(program: Program, prefix: string): Promise<void> {
+    const { singles } = this;
+    const [key, other] = [0, 1].map(() => `${prefix}${++this.lastName}`);
+    const send = (...lines: string[]) => this.send(program, prefix, ...lines);
+    const kind = this.random.pick(['single', 'script', 'reads', 'multi', 'shared', 'shared', 'push', 'publish']);
+    if (kind === 'single') singles.set(key, (await send(`INCR ${key}`))[0]);
+    else if (kind === 'script') singles.set(key, (await send(`EVAL ${INCR} 1 ${key}`))[0]);
+    else if (kind === 'push') this.pushes.set(key, (await send(`RPUSH ${prefix}list ${key}`))[0]);
+    else if (kind === 'publish') this.publishes.set(key, (await program.send(`EVAL ${PUBLISH} 1 ${key} ${key}`))[0]);
+    else if (kind === 'shared') {
+      const [reply] = await send(`INCR ${prefix}shared`);
+      this.shared.set(prefix, [...(this.shared.get(prefix) ?? []), reply]);
+    } else if (kind === 'reads') {
+      const [before, reply, after] = await send(`GET ${key}`, `INCR ${key}`, `GET ${key}`);
+      singles.set(key, reply);
+      this.expect(`the read before the increment of ${key}`, before, null);
+      if (!isDoubt(reply)) this.expect(`the read after the increment of ${key}`, after, reply === 1 ? '1' : null);
+    } else {
+      const reply = (await send('MULTI', `INCR ${key}`, `INCR ${other}`, 'EXEC'))[3];
+      for (const [i, name] of [key, other].entries()) singles.set(name, Array.isArray(reply) ? reply[i] : reply);
+      this.pairs.push([key, other]);
+    }
+  }
+
+  private async pop(program: Program, prefix: string): Promise<void> {
+    const [reply] = await this.send(program, prefix, `BLPOP ${prefix}list 0.5`);
+    if (Array.isArray(reply)) this.popped.push(String(reply[1]));
+    else this.expect('BLPOP', reply, null);
+  }
+
+  /** Reads the final values. The cluster must be whole, and its replicas must agree. */
+  async judge(): Promise<Verdict[]> {
+    const reader = new Program(this.processes[0]);
+    const read = async (line: string) => {
+      const [reply] = await reader.send(line);
+      if (isError(reply)) throw new Error(`${line} has failed with ${reply} in a whole cluster`);
+      return reply;
+    };
+    const [once, items, messages] = ['each write runs once', 'each item is there once', 'no message comes twice'].map(
+      verdict,
+    );
+    const values = new Map<string, number>();
+    for (const key of this.keys) if (!key.endsWith('list')) values.set(key, Number(await read(`GET ${key}`)));
+    for (const [key, reply] of this.singles) {
+      const allowed = reply === 1 ? [1] : isDoubt(reply) ? [0, 1] : isError(reply) ? [0] : [];
+      once.judged++;
+      if (!allowed.includes(values.get(key)!))
+        once.problems.push(`${key} is ${values.get(key)} after the reply ${reply}`);
+    }
+    for (const [a, b] of this.pairs) if (values.get(a) !== values.get(b)) once.problems.push(`${a} and ${b} differ`);
+    for (const [prefix, replies] of this.shared) {
+      const numbers = replies.filter((reply) => typeof reply === 'number');
+      const [value, most] = [values.get(`${prefix}shared`)!, numbers.length + replies.filter(isDoubt).length];
+      if (value < numbers.length || value > most)
+        once.problems.push(`${prefix}shared is ${value}, of ${numbers.length} to ${most}`);
+      this.order.judged += numbers.length;
+      for (const n of repeatsIn(numbers))
+        this.order.problems.push(`two increments of ${prefix}shared have replied ${n}`);
+    }
+    const found = [...this.popped];
+    for (const prefix of this.prefixes)
+      for (const item of (await read(`LRANGE ${prefix}list 0 -1`)) as string[]) found.push(item);
+    for (const item of repeatsIn(found)) items.problems.push(`${item} is there twice`);
+    for (const [item, reply] of this.pushes) {
+      items.judged++;
+      if (typeof reply === 'number' && !found.includes(item)) this.lostItems.push(item);
+      if (isError(reply) && !isDoubt(reply) && found.includes(item))
+        items.problems.push(`${item} is there after ${reply}`);
+    }
+    for (const { messages: heard } of this.listeners) {
+      messages.judged += heard.length;
+      const wasRefused = (text: string) => isError(this.publishes.get(text)!) && !isDoubt(this.publishes.get(text)!);
+      for (const text of repeatsIn(heard)) messages.problems.push(`${text} was heard twice`);
+      for (const text of heard.filter(wasRefused)) messages.problems.push(`${text} was heard after its refusal`);
+    }
+    return [once, this.order, items, messages];
+  }
+
+  get keys(): string[] {
+    return [...this.singles.keys(), ...this.prefixes.flatMap((prefix) => [`${prefix}shared`, `${prefix}list`])];
+  }
+}
+
+function repeatsIn<T>(list: readonly T[]): T[] {
+  const seen = new Set<T>();
+  return list.filter((item) => seen.size === seen.add(item).size);
+}

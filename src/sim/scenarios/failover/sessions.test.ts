@@ -1,0 +1,45 @@
+// @isolation simulated
+/** Programs on the real client core run each write once, and the checkers notice each rule of sessions that is left out. */
+import assert from 'node:assert/strict';
+import type { Break } from '../../../base/planted-bugs.ts';
+import { problemsOf } from '../../checkers/verdict.ts';
+import { GROUP, ORDINARY } from '../../clients/session-workload.ts';
+import { bulkSeeds, longTest, tieredTest } from '../../effort.ts';
+import type { SessionFault } from '../../faults/session-faults.ts';
+import { drawSessionPlan, runSessions, type SessionPlan } from '../../runs/session-run.ts';
+import { planted } from '../../world/planted.ts';
+
+const problemsIn = async (plan: SessionPlan) => problemsOf(await runSessions(plan));
+
+tieredTest('random runs with sessions pass', async () => {
+  for (const seed of bulkSeeds(2, 60)) assert.deepEqual(await problemsIn(drawSessionPlan(seed)), [], `seed ${seed}`);
+});
+
+/** A bug must show within this many seeds of its fault. */
+const MAX_SEEDS = 10;
+const BUGS: [Break, SessionFault, string, RegExp][] = [
+  ['skipsRenewal', 'late-requests', GROUP, /each write runs once|twice/],
+  ['ignoresReach', 'forgetful', ORDINARY, /each write runs once|twice/],
+  ['trustsOneReplica', 'lone-copy', ORDINARY, /two increments|twice/],
+];
+
+for (const [bug, only, prefix, complaint] of BUGS)
+  longTest(`planted: ${bug} is found under the fault ${only}`, async (t) => {
+    for (let seed = 1; seed <= MAX_SEEDS; seed++) {
+      const plan = {
+        seed,
+        nodes: 3,
+        trouble: 'aimed',
+        prefixes: [prefix],
+        coordinators: 'one',
+        limits: {},
+        only,
+      } as const;
+      const problems = await planted(bug, () => problemsIn(plan));
+      if (problems.length === 0) continue;
+      t.diagnostic(`seed ${seed}: ${problems[0]}`);
+      assert.match(problems.join('\n'), complaint);
+      return assert.deepEqual(await problemsIn(plan), []);
+    }
+    assert.fail('no checker has complained');
+  });
