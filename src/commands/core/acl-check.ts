@@ -4,6 +4,7 @@ import type { Argv } from '../../resp/argv.ts';
 import type { Context, Reason } from '../../session/acl-log.ts';
 import type { Selector } from '../../session/acl-rules.ts';
 import type { Client } from '../../session/client.ts';
+import { MOVING } from '../../session/subscriptions.ts';
 import type { Rights } from '../../session/users.ts';
 import { describeClient } from './client-line.ts';
 import type { Channels, CommandContext } from './command.ts';
@@ -66,6 +67,8 @@ function sameForAll(command: Command, found: Command, argv: Argv, table: Command
 /** Returns the argument position of the first forbidden channel, or 0 if all channels are allowed. */
 function forbiddenChannel(selector: Selector, channels: Channels, argv: Argv): number {
   const end = channels === 'one' ? 2 : argv.argc;
+  // Every subscriber must be able to say that it is moving.
+  if (channels === 'all' && end === 2 && argv.str(1) === MOVING) return 0;
   for (let i = 1; i < end; i++) if (!selector.mayHear(argv.str(i), channels === 'patterns')) return i;
   return 0;
 }

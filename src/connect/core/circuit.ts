@@ -44,7 +44,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   readonly party: Party;
   readonly ports: Ports;
   readonly options: CircuitOptions;
-  readonly queue = new RequestQueue();
+  readonly queue: RequestQueue;
   readonly output: Output;
   readonly settings: Settings;
   readonly tracking: Tracking;
@@ -82,6 +82,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     this.ports = ports;
     this.front = front;
     this.options = options;
+    this.queue = new RequestQueue(party.order);
     this.output = new Output(front);
     this.settings = new Settings(() => front.login?.() ?? null);
     this.tracking = new Tracking(this, upstream.toldIds);
@@ -145,9 +146,9 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     this.regulate();
   }
 
-  /** A subscriber's link that is being left is read to its end, because its node will not wait for a slow program. */
+  /** A link that must be left is read to its end, because its node will not wait for a slow program. */
   private regulate(): void {
-    const isLeft = this.move !== null && this.settings.isListening;
+    const isLeft = this.move !== null && (this.move.reason !== 'better' || this.settings.isListening);
     this.link?.setPaused(this.isPaused && this.link.phase === 'open' && !isLeft);
   }
 
@@ -193,10 +194,12 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   }
 
   private send(): void {
-    const { link, queue, party, ports } = this;
+    const { link, queue, party } = this;
     const { watch } = this.upstream;
     const isMoving = this.hasOpened && (this.move !== null || link?.phase !== 'open');
-    party.lateSubscribers.update(this, isMoving, queue.subscribing > 0, ports);
+    party.order.update(this, queue.firstSubscribing, isMoving);
+    // A subscriber that waits for its turn to dial goes first once it has a request.
+    if (link === null && this.overlap?.old && this.timer === null && !queue.isEmpty) this.connect();
     if (link?.phase !== 'open' || link.hasWrittenBlind) return;
     // If the node has closed during a stall, a second write would fail, and would destroy the socket with its goodbye.
     if (this.sender.send(link, this.move) && watch.hasStalled) {
@@ -246,15 +249,16 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   // ------------------------------------------------------------------ a new link
 
   private connect(): void {
-    this.setTimer(null);
     if (this.isClosed || this.link !== null) return;
+    this.setTimer(null);
     const host = this.choice.choose(this.tracking.receiverHost);
     this.isChoosing = host === null;
     if (host === null) {
       this.setTimer(this.ports.after(CHOOSE_MS, () => this.connect()));
       return;
     }
-    if (!host.isServing || host.dials.admits(this, !!this.overlap?.old)) this.link = new Link(host, this.ports, this);
+    const canWait = !!this.overlap?.old && this.queue.isEmpty;
+    if (!host.isServing || host.dials.admits(this, canWait)) this.link = new Link(host, this.ports, this);
   }
 
   onTurn(): void {
@@ -470,7 +474,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
       receiver.answerLocals();
     }
     queue.clear();
-    this.party.lateSubscribers.update(this, false, false, this.ports);
+    this.party.order.leave(this);
     this.wake();
   }
 }

@@ -92,7 +92,7 @@ export class Move {
     if (link.phase !== 'open') return 'wait';
     if (state.ports.now() >= this.leaveBy) return link.session.current.token === null ? 'hang up' : 'leave';
     const isSubscriber = state.settings.subscribed > 0 && !state.settings.isMonitor && reason !== 'unwell';
-    if (link.blocker !== null && isSubscriber && state.queue.sentCount === 1) return 'leave';
+    if (link.blocker !== null && isSubscriber) return state.queue.sentCount === 1 ? 'leave' : 'wait';
     // A stopping node closes the link of a blocked command by itself.
     if (link.blocker !== null) return reason === 'stopping' || link.watch === 'active' ? 'wait' : 'hang up';
     return state.queue.sentCount === 0 && this.holdsRequests ? 'leave' : 'wait';

@@ -9,11 +9,22 @@ const MAX_UNUSED = 4096;
 export class RequestQueue {
   /** The memory that the requests take, in bytes. */
   bytes = 0;
-  /** The number of requests that subscribe or unsubscribe. */
-  subscribing = 0;
+  /** The requests that subscribe or unsubscribe. */
+  private readonly subscribing = new Set<Request>();
   private list: (Request | undefined)[] = [];
   private head = 0;
   private sent = 0;
+  private readonly order: { turn: number };
+
+  /** @param order gives each request its turn (`watch/subscription-order.ts`) */
+  constructor(order = { turn: 0 }) {
+    this.order = order;
+  }
+
+  /** The turn of the oldest request that subscribes or unsubscribes, or null. */
+  get firstSubscribing(): number | null {
+    return this.subscribing.size === 0 ? null : this.subscribing.values().next().value!.turn;
+  }
 
   get isEmpty(): boolean {
     return this.head === this.list.length;
@@ -41,7 +52,8 @@ export class RequestQueue {
 
   push(request: Request): void {
     this.bytes += request.end - request.start + REQUEST_BYTES;
-    if (request.kind === 'subscribe') this.subscribing++;
+    if (request.kind === 'subscribe') this.subscribing.add(request);
+    request.turn = request.kind === 'subscribe' ? ++this.order.turn : this.order.turn;
     this.list.push(request);
   }
 
@@ -59,7 +71,7 @@ export class RequestQueue {
   shift(): void {
     const request = this.list[this.head]!;
     this.bytes -= request.end - request.start + REQUEST_BYTES;
-    if (request.kind === 'subscribe') this.subscribing--;
+    if (request.kind === 'subscribe') this.subscribing.delete(request);
     this.list[this.head++] = undefined;
     if (this.head < this.list.length && (this.head <= MAX_UNUSED || 2 * this.head < this.list.length)) return;
     this.list = this.list.slice(this.head);
@@ -80,6 +92,7 @@ export class RequestQueue {
 
   clear(): void {
     this.list = [];
-    this.bytes = this.head = this.sent = this.subscribing = 0;
+    this.bytes = this.head = this.sent = 0;
+    this.subscribing.clear();
   }
 }

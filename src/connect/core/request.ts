@@ -28,6 +28,8 @@ export class Request {
   /** How the request has last left, and its number in that session. */
   sending: Sending | null = null;
   number = 0;
+  /** The number of its party's subscriptions up to its arrival. */
+  turn = 0;
   /** For a blocking command, when it was first sent, or -1. */
   sentAt = -1;
   /** For a `WAIT`, the number of the program's writes before it. */

@@ -63,8 +63,10 @@ export class Sender {
     const { tracking, admission, queue, party } = this.state;
     if (link.blocker !== null || move?.holdsRequests || (tracking.isDue && tracking.mayResume)) return false;
     if (request.isLocal) return true;
-    if ((request.kind === 'write' || request.kind === 'exec') && party.lateSubscribers.holds(this.state)) return false;
-    if (link.session.isOpening && !NEEDS_NO_SESSION.has(request.kind)) return false;
+    const { kind, name, turn } = request;
+    const isWrite = kind === 'write' || kind === 'exec';
+    if (isWrite && party.order.holds(this.state, turn, name === 'publish' || name === 'spublish')) return false;
+    if (link.session.isOpening && !NEEDS_NO_SESSION.has(kind)) return false;
     if (!admission.isAdmitted) {
       const refusal = admission.refusalOf(request);
       // A login may be under way.

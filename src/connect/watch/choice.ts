@@ -6,7 +6,7 @@
 
 import type { Ports } from '../wire/ports.ts';
 import type { Host } from './host.ts';
-import { LateSubscribers } from './late-subscribers.ts';
+import { SubscriptionOrder } from './subscription-order.ts';
 import { answers, isStopping, SILENT_MS } from './verdicts.ts';
 import type { Findings, Watch } from './watch.ts';
 
@@ -24,7 +24,7 @@ export class Party {
   readonly movesTogether: boolean;
   /** Until when each host is shunned. */
   readonly shunned = new Map<Host, number>();
-  readonly lateSubscribers = new LateSubscribers();
+  readonly order = new SubscriptionOrder();
 
   constructor(movesTogether: boolean) {
     this.movesTogether = movesTogether;

@@ -11,7 +11,7 @@ interface Dialer {
 
 export class Dials {
   private count = 0;
-  /** The circuits that wait: first those without a link, and then the subscribers that still have their old one. */
+  /** The circuits that wait: first those that are in a hurry, and then the idle subscribers that still have their old link. */
   private readonly queues = [new Set<Dialer>(), new Set<Dialer>()];
   private readonly soon: (run: () => void) => void;
 
@@ -20,8 +20,8 @@ export class Dials {
   }
 
   /** Returns true if a circuit may dial now. Otherwise it is called when its turn has come. */
-  admits(dialer: Dialer, hasLink: boolean): boolean {
-    if (this.count >= MAX_DIALS) this.queues[Number(hasLink)].add(dialer);
+  admits(dialer: Dialer, canWait: boolean): boolean {
+    if (this.count >= MAX_DIALS) this.queues[Number(canWait)].add(dialer);
     return this.count < MAX_DIALS;
   }
 

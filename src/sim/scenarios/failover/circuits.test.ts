@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { Upstream } from '../../../connect/core/upstream.ts';
 import { Party } from '../../../connect/watch/choice.ts';
 import { MAX_DIALS } from '../../../connect/watch/dials.ts';
+import { MAX_PUBLISH_HOLD_MS } from '../../../connect/watch/subscription-order.ts';
 import { Program } from '../../clients/program.ts';
 import { CLIENT_PORT, type Machine, SimCluster } from '../../cluster.ts';
 import { bulkSeeds, laterTest, longTest, test, tiers } from '../../effort.ts';
@@ -220,6 +221,30 @@ for (const [name, check] of Object.entries({
     });
     assert.deepEqual(listener.messages, sent);
   },
+  async 'no message overtakes a subscription of the same moment, on a new connection or an old one'(
+    s: Stage,
+    old: Program,
+  ) {
+    const [publisher, heard] = [s.program(), [] as Resp[]];
+    await duringStop(s, async (n) => {
+      void (n % 10 === 0 ? s.program() : old).send('HELLO 3', `SUBSCRIBE c${n}`);
+      heard.push(...(await publisher.send(`PUBLISH c${n} ${n}`)));
+    });
+    assert.ok(heard.length > 10 && !heard.includes(0), String(heard));
+  },
+  async 'a subscription that is stuck delays a publisher only once'(s: Stage, listener: Program) {
+    const publisher = s.program();
+    void listener.send('BLPOP never 0', 'SUBSCRIBE later');
+    await publisher.send('PUBLISH news 1');
+    const began = s.time.monotonic();
+    await publisher.send('PUBLISH news 2');
+    assert.ok(s.time.monotonic() - began < MAX_PUBLISH_HOLD_MS / 2);
+  },
+  async 'a subscriber whose user has few channels counts once'(s: Stage) {
+    const [counter, limited] = [s.program(), s.program()];
+    await limited.send('ACL SETUSER u on >p +@all &chat', 'AUTH u p', 'HELLO 3', 'SUBSCRIBE chat');
+    await duringStop(s, async () => assert.deepEqual(await counter.send('PUBSUB NUMSUB chat'), [['chat', 1]]));
+  },
   async 'a subscriber counts once'(s: Stage) {
     const counter = s.program();
     await duringStop(s, async () => assert.deepEqual(await counter.send('PUBSUB NUMSUB news'), [['news', 1]]));
@@ -290,3 +315,28 @@ longTest('a user without the right to EVAL runs a loaded script after a move', a
     assert.deepEqual(await program.send(`EVALSHA ${sha} 0`), [7]);
   });
 });
+
+longTest(
+  'a subscriber that sends a write together with a blocking pop misses nothing when the lead returns',
+  async () => {
+    const s = new Stage(1, true);
+    await s.play(async () => {
+      await s.time.sleep(1000);
+      const [publisher, ...workers] = [1, 2, 3, 4, 5].map(() => s.program());
+    await publisher.send('PING');
+    const lead = s.node;
+      await s.stop(lead);
+      await s.start(lead);
+      const work = (worker: Program): unknown =>
+        worker.send('INCR done', 'BLPOP jobs 0.001').then(() => s.node !== lead && work(worker));
+      for (const worker of workers) await worker.send('HELLO 3', 'SUBSCRIBE news');
+      for (const worker of workers) work(worker);
+      const sent: string[] = [];
+      const hasMoved = () =>
+        workers.every(({ circuit }) => circuit.link?.host.address.host === lead.host && circuit.link.phase === 'open');
+      while (!hasMoved()) await publisher.send(`PUBLISH news ${sent[sent.push(String(sent.length)) - 1]}`).then(() => s.time.sleep(20));
+      await s.time.sleep(100);
+      for (const { messages } of workers) assert.deepEqual(messages, sent);
+    });
+  },
+);
