@@ -99,6 +99,14 @@ test('a single server tells a popped item and the count of PUBLISH, but leaves a
   assert.deepEqual([await popped, await redis.lrange('jobs', 0, -1)], [['jobs', 'first'], ['second']]);
 });
 
+test("a program's own DYNAMO SESSION is refused, and does not end the session of its connection", async (t) => {
+  const { redis, loseReplies } = await behindRelays(t, [await startNode(t)]);
+  await assert.rejects(redis.call('DYNAMO', 'SESSION'), /NOSESSION/);
+  await assert.rejects(redis.call('dynamo', 'resolve', 'token', 1, 0, 'x'), /NOSESSION/);
+  await assert.rejects(redis.multi().call('DYNAMO', 'SESSION').exec(), /EXECABORT/);
+  assert.deepEqual(await loseReplies(() => [redis.incr('n')]), [1]);
+});
+
 test('a server that has restarted has no records, and so leaves a write in doubt', async (t) => {
   const node = await startNode(t, { mode: 'process', directives: { appendfsync: 'always' } });
   const { redis, relays } = await behindRelays(t, [node]);

@@ -13,8 +13,18 @@ import { runHere, succeeds } from '../harness/tool-here.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
 import { embedOn } from './on-disk.ts';
 
+/** Deletes a directory in which the server's threads may be creating a file. */
+function remove(dir: string): void {
+  try {
+    fs.rmSync(dir, { recursive: true });
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOTEMPTY') throw error;
+    remove(dir);
+  }
+}
+
 for (const [name, lose] of cases<[string, (dir: string) => void]>(
-  [['deleted', (dir) => fs.rmSync(dir, { recursive: true })]],
+  [['deleted', remove]],
   [
     ['moved', (dir) => fs.renameSync(dir, `${dir}-elsewhere`)],
     ['deprived of a write-ahead log', (dir) => fs.rmSync(path.join(dir, 'journal.db-wal'))],

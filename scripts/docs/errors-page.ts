@@ -99,12 +99,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     },
     {
       title: 'A session is not available',
-      quotes: [
-        errors.SESSION_OVER,
-        'TRYAGAIN this node can not fence the session at the moment; ask another node',
-        'NOSESSION <reason>',
-      ],
-      advice: `Use another node. \`connect\` and the proxy do that by themselves.`,
+      quotes: [errors.SESSION_OVER, 'TRYAGAIN this node can not fence the session at the moment; ask another node'],
+      advice: `Use another node, as after \`NOSESSION\`. \`connect\` and the proxy do that by themselves.`,
     },
     {
       title: 'Many commands compete for the same keys',

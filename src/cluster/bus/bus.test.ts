@@ -565,9 +565,9 @@ test('a node of 0.8.0 is refused whoever dials, and both logs say once how to up
     for (const [end, why] of [
       [
         now,
-        /versions 9 to 10, this node version 11\. It runs a release older than 0\.9\.0\. Stop all such nodes and start them with this release, or first upgrade all nodes of all sites to 0\.9\.0/,
+        /versions 9 to 10, this node versions 11 to 12\. It runs a release older than 0\.9\.0\. Stop all such nodes and start them with this release, or first upgrade all nodes of all sites to 0\.9\.0/,
       ],
-      [old, /version 11, this node versions 9 to 10\. Upgrade all nodes from one release to the next/],
+      [old, /versions 11 to 12, this node versions 9 to 10\. Upgrade all nodes from one release to the next/],
     ] as const) {
       assert.match(end.refusals[0], why);
       const warnings = end.log.lines.filter((l) => l.level === 'warn');

@@ -20,6 +20,7 @@ export const LOST_WRITES = errorReply(
 );
 export const EXEC_ABORT = errorReply('EXECABORT Transaction discarded because of previous errors.');
 export const NOT_IN_MULTI = errorReply('ERR Command not allowed inside a transaction');
+export const OWN_SESSIONS = errorReply('NOSESSION connect and the proxy keep their own sessions');
 
 /** Returns the reply of an `EXEC` whose watched keys may have changed. */
 export const nullReply = (protocol: number): Buffer => bytesOf(protocol === 3 ? '_\r\n' : '*-1\r\n');

@@ -9,6 +9,7 @@
  */
 
 import { Choice, type Party } from '../watch/choice.ts';
+import type { Host } from '../watch/host.ts';
 import { SILENT_MS } from '../watch/verdicts.ts';
 import type { Findings, Watcher } from '../watch/watch.ts';
 import type { Ports, Timer } from '../wire/ports.ts';
@@ -53,6 +54,9 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   link: Link | null = null;
   overlap: Overlap | null = null;
   isClosed = false;
+  lostAt = Number.NEGATIVE_INFINITY;
+  /** The host of the last link that was lost, or null. */
+  private lostHost: Host | null = null;
   /** Why the last open link has ended, or null if none has. */
   private reason: MoveReason | null = null;
   private move: Move | null = null;
@@ -70,6 +74,8 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   private isAwake = false;
   /** The arguments of the call of `Front.onClose` that is due, or null. */
   private ending: [Error | null] | null = null;
+  /** True while that call waits for its moment (`watch/gap-notices.ts`). */
+  private hidesGap = false;
   private readonly front: Front;
   private readonly choice: Choice;
   private readonly reader: RequestReader;
@@ -115,6 +121,10 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     return this.hasOpened;
   }
 
+  get isResolving(): boolean {
+    return this.resolution !== null;
+  }
+
   /** Takes bytes of the program, which must stay unchanged. Returns false if the front should wait for `onDrain`. */
   write(chunk: Buffer): boolean {
     if (this.isClosed) return true;
@@ -135,6 +145,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
 
   /** Ends the circuit at once. Before this returns, every write that may have run has its `INDOUBT`. */
   destroy(): void {
+    this.hidesGap = false;
     this.close(null);
     this.flush();
   }
@@ -237,7 +248,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   }
 
   private flush(): void {
-    if (!this.output.flush()) return;
+    if (this.hidesGap || !this.output.flush()) return;
     const { ending } = this;
     this.ending = null;
     if (ending !== null) this.front.onClose(ending[0]);
@@ -414,7 +425,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   private lose(link: Link, reason: MoveReason | null, hasGap: boolean): void {
     const { queue, settings, ports } = this;
     this.link = null;
-    this.reason = reason;
+    [this.reason, this.lostAt, this.lostHost] = [reason, ports.now(), link.host];
     this.move?.cancel();
     this.move = null;
     const sent = queue.rewind();
@@ -443,9 +454,20 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   /** Handles the loss of messages, or with an error the loss of a subscription or of the tracking. */
   onGap(error: Error | null): void {
     const { afterGap } = this.options;
-    if (afterGap === 'close') this.close(error ?? new GapError('messages may have been missed'));
+    if (afterGap === 'close') this.closeAfterGap(error);
     else if (error !== null) this.ports.soon(() => this.front.onWarning?.(error));
     else if (afterGap === 'forget' && this.link === null) this.settings.forgetSubscriptions();
+  }
+
+  private closeAfterGap(error: Error | null): void {
+    const { lostHost, isClosed } = this;
+    this.close(error ?? new GapError('messages may have been missed'));
+    if (isClosed || error !== null || lostHost === null) return;
+    this.hidesGap = true;
+    this.party.gaps.tell(lostHost, this.ports, () => {
+      this.hidesGap = false;
+      this.wake();
+    });
   }
 
   onInvalidate(): void {
@@ -475,6 +497,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     }
     queue.clear();
     this.party.order.leave(this);
+    this.party.gaps.poppers.delete(this);
     this.wake();
   }
 }

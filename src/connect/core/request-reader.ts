@@ -6,7 +6,7 @@
 import { Framer, INCOMPLETE, INVALID, Parts } from '../wire/framer.ts';
 import { splitInline } from '../wire/inline.ts';
 import { ARRAY, BULK, encode, firstWord, LF } from '../wire/values.ts';
-import { errorReply, LOST_MULTI, NO_REPLY, NOT_IN_MULTI, OK } from './answers.ts';
+import { errorReply, LOST_MULTI, NO_REPLY, NOT_IN_MULTI, OK, OWN_SESSIONS } from './answers.ts';
 import { kindOf, spellingOf, timeoutAt } from './command-kinds.ts';
 import type { CircuitOptions } from './front.ts';
 import { Request, Transaction } from './request.ts';
@@ -134,6 +134,8 @@ export class RequestReader {
     if (this.transaction?.phase === 'refused') this.transaction = null;
     if (this.transaction !== null || kind === 'multi') this.placeInTransaction(request);
     else if (kind === 'reply' && !this.setReplyMode(request)) return;
+    // The program does not see the core's own requests, so it would count wrongly, and would end the core's session.
+    if (isOfSessions(name) && !request.isLocal) request.answerLocally(OWN_SESSIONS);
     if (name === 'reset') this.replyMode = 'on';
     // The confirmations of a subscription are push messages, which `CLIENT REPLY` does not turn off.
     request.isHidden = this.replyMode !== 'on' && kind !== 'subscribe';
@@ -167,12 +169,14 @@ export class RequestReader {
     if (name === 'reset') return;
     request.placedIn = transaction;
     if (transaction.phase === 'lost') request.answerLocally(kind === 'discard' ? OK : LOST_MULTI);
-    else if (kind === 'subscribe' || kind === 'reply' || name === 'monitor') {
+    else if (kind === 'subscribe' || kind === 'reply' || name === 'monitor' || isOfSessions(name)) {
       request.answerLocally(NOT_IN_MULTI);
       transaction.isDirty = true;
     } else transaction.hasWrites ||= kind === 'write' || kind === 'blocking' || kind === 'shutdown';
   }
 }
+
+const isOfSessions = (name: string) => name === 'dynamo|session' || name === 'dynamo|resolve';
 
 /** Returns false for an empty array, which Redis ignores. */
 function hasWords(buf: Buffer, start: number, end: number): boolean {

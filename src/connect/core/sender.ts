@@ -66,6 +66,7 @@ export class Sender {
     const { kind, name, turn } = request;
     const isWrite = kind === 'write' || kind === 'exec';
     if (isWrite && party.order.holds(this.state, turn, name === 'publish' || name === 'spublish')) return false;
+    if (kind === 'blocking' && request.placedIn === null && party.gaps.holds(this.state)) return false;
     if (link.session.isOpening && !NEEDS_NO_SESSION.has(kind)) return false;
     if (!admission.isAdmitted) {
       const refusal = admission.refusalOf(request);
@@ -148,7 +149,10 @@ export class Sender {
     const { confirmations, ports } = this.state;
     const { name, sentAt } = request;
     link.blocker = request;
-    if (name !== 'xread') confirmations.noteWrite();
+    if (name !== 'xread') {
+      confirmations.noteWrite();
+      this.state.party.gaps.poppers.add(this.state);
+    }
     if (sentAt < 0) {
       request.sentAt = ports.now();
       return null;

@@ -1,6 +1,7 @@
 /** The parts of a circuit that its sender and its receiver share. */
 
 import type { Party } from '../watch/choice.ts';
+import type { Popper } from '../watch/gap-notices.ts';
 import type { Ports } from '../wire/ports.ts';
 import type { Admission } from './admission.ts';
 import type { Confirmations } from './confirmations.ts';
@@ -13,7 +14,7 @@ import type { Settings } from './settings.ts';
 import type { Tracking } from './tracking.ts';
 import type { Upstream } from './upstream.ts';
 
-export interface CircuitState {
+export interface CircuitState extends Popper {
   readonly upstream: Upstream;
   readonly party: Party;
   readonly ports: Ports;

@@ -5,6 +5,7 @@
  */
 
 import type { Ports } from '../wire/ports.ts';
+import { GapNotices } from './gap-notices.ts';
 import type { Host } from './host.ts';
 import { SubscriptionOrder } from './subscription-order.ts';
 import { answers, isStopping, SILENT_MS } from './verdicts.ts';
@@ -25,6 +26,7 @@ export class Party {
   /** Until when each host is shunned. */
   readonly shunned = new Map<Host, number>();
   readonly order = new SubscriptionOrder();
+  readonly gaps = new GapNotices();
 
   constructor(movesTogether: boolean) {
     this.movesTogether = movesTogether;

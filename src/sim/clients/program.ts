@@ -27,6 +27,10 @@ export interface Process {
 export class Program {
   readonly circuit: Circuit;
   readonly messages: string[] = [];
+  /** Called if the circuit closes for a reason. */
+  onError = (error: Error): void => {
+    throw error;
+  };
   private readonly waiting: ((reply: Resp) => void)[] = [];
 
   constructor({ upstream, party, ports }: Process, options: Partial<CircuitOptions> = {}) {
@@ -38,7 +42,7 @@ export class Program {
       }
     };
     const onClose = (error: Error | null) => {
-      if (error !== null) throw error;
+      if (error !== null) this.onError(error);
     };
     this.circuit = new Circuit(upstream, party, ports, { onReplies, onClose }, { ...OPTIONS, ...options });
   }

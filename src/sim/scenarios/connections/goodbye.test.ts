@@ -23,7 +23,7 @@ test('a stopping server says goodbye to the clients that have asked for it, unle
       await open(CAPA, 'CLIENT REPLY SKIP', 'INCR n'),
       await open('CLIENT REPLY OFF', CAPA, 'INCR n'),
     ];
-    assert.match(await untold[0].send('DYNAMO PROBE'), /capa\r\n\*2\r\n\$7\r\ngoodbye\r\n\$11\r\nmessage-ids\r\n$/);
+    assert.match(await untold[0].send('DYNAMO PROBE'), /capa\r\n\*2\r\n\$7\r\ngoodbye\r\n\$11\r\nmessage-ids\r\n/);
     untold[0].received = '';
     await s.stop(s.machines[0]);
     await s.time.sleep(100);

@@ -157,6 +157,7 @@ const FAMILIES: Record<string, string[]> = {
     'DYNAMO GROUPS ADD many {#:} -> ERR the list of groups is not changed',
     'DYNAMO GROUPS REMOVE none {#:} -> ERR the list of groups is not changed',
     'DYNAMO PLAN REMOVE {#} -> ERR this node is alone',
+    'DYNAMO RESOLVE token 1 0 {#} -> ERR send DYNAMO SESSION',
     'DYNAMO TOP SIZES 1 1 : 1 {#}',
     'HOTKEYS START METRICS 1 CPU SLOTS N {1} -> ERR SLOTS parameter',
     'INFO {#}',

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { Upstream } from '../../../connect/core/upstream.ts';
 import { Party } from '../../../connect/watch/choice.ts';
 import { MAX_DIALS } from '../../../connect/watch/dials.ts';
+import { CLOSE_MS } from '../../../connect/watch/gap-notices.ts';
 import { MAX_PUBLISH_HOLD_MS } from '../../../connect/watch/subscription-order.ts';
 import { Program } from '../../clients/program.ts';
 import { CLIENT_PORT, type Machine, SimCluster } from '../../cluster.ts';
@@ -323,8 +324,8 @@ longTest(
     await s.play(async () => {
       await s.time.sleep(1000);
       const [publisher, ...workers] = [1, 2, 3, 4, 5].map(() => s.program());
-    await publisher.send('PING');
-    const lead = s.node;
+      await publisher.send('PING');
+      const lead = s.node;
       await s.stop(lead);
       await s.start(lead);
       const work = (worker: Program): unknown =>
@@ -334,9 +335,50 @@ longTest(
       const sent: string[] = [];
       const hasMoved = () =>
         workers.every(({ circuit }) => circuit.link?.host.address.host === lead.host && circuit.link.phase === 'open');
-      while (!hasMoved()) await publisher.send(`PUBLISH news ${sent[sent.push(String(sent.length)) - 1]}`).then(() => s.time.sleep(20));
+      while (!hasMoved())
+        await publisher.send(`PUBLISH news ${sent[sent.push(String(sent.length)) - 1]}`).then(() => s.time.sleep(20));
       await s.time.sleep(100);
       for (const { messages } of workers) assert.deepEqual(messages, sent);
     });
   },
 );
+
+for (const fault of ['kill', 'pause', 'cut'] as const)
+  longTest(
+    `a worker that gives up all its connections with its subscriber loses no item after a ${fault}`,
+    async () => {
+      const s = new Stage(1, true);
+      await s.play(async () => {
+        await s.time.sleep(1000);
+        const [producer, worker, listener] = [s.program(), s.program(), new Program(s, { afterGap: 'close' })];
+        await listener.send('HELLO 3', 'SUBSCRIBE control');
+        const [pushed, read]: string[][] = [[], []];
+        let isGivingUp = false;
+        listener.onError = () => {
+          isGivingUp = true;
+          void s.time.sleep(CLOSE_MS / 2).then(() => worker.circuit.end());
+        };
+        const work = async () => {
+          for (;;) {
+            const [reply] = await worker.send('BRPOP jobs 1');
+            if (isGivingUp) return;
+            if (Array.isArray(reply)) read.push(String(reply[1]));
+          }
+        };
+        void work();
+        const home = s.node;
+        const others = s.machines.filter((machine) => machine !== home).map(({ host }) => host);
+        void s.time.sleep(300).then(async () => {
+          // An item is popped, and its reply does not arrive.
+          s.network.clog(home.host, s.ports.host);
+          await s.time.sleep(100);
+          if (fault === 'cut') s.network.partition([home.host], others);
+          else s[fault](home);
+        });
+        for (const end = s.time.monotonic() + 6000; s.time.monotonic() < end; await s.time.sleep(20))
+          await producer.send(`LPUSH jobs ${pushed[pushed.push(String(pushed.length)) - 1]}`);
+        const [left] = await producer.send('LRANGE jobs 0 -1');
+        assert.deepEqual([isGivingUp, read.concat((left as string[]).reverse())], [true, pushed]);
+      });
+    },
+  );

@@ -247,6 +247,7 @@ const OTHER_ENTRIES: Record<string, string> = {
   'A setting has not reached every node': IN_DOUBT,
   'One command of a script or transaction failed': 'It stands for another error, where no undo is possible.',
   'A node is failing or joining': BEFOREHAND,
+  'A session is not available': BEFOREHAND,
   'Many commands compete for the same keys': BEFOREHAND,
   'The node keeps stalling': BEFOREHAND,
   'The node fetches its partitions again': BEFOREHAND,
