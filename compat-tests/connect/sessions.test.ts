@@ -154,6 +154,31 @@ for (const [name, directives] of cases<[string, object]>([['in a group', IN_GROU
     assert.equal(await redis.get('n'), '3');
   });
 
+for (const count of [1, 3])
+  longTest(
+    `on ${count} nodes, a script, function or transaction that names no key is found in its group`,
+    async (t) => {
+      const cluster = await startNodes(t, {
+        count,
+        directives: { 'linearizable-keys': 'g g:', 'write-min-nodes': Math.min(count, 2) },
+      });
+      const { redis, loseReplies } = await behindRelays(t, cluster.nodes);
+      await redis.function(
+        'LOAD',
+        "#!lua name=l\nredis.register_function('f', function(_, a) return redis.call('INCR', a[1]) end)",
+      );
+      const script = "return redis.call('INCR', ARGV[1])";
+      for (const key of ['g:n', 'n']) {
+        const got = await loseReplies(() => [
+          redis.eval(script, 0, key),
+          redis.fcall('f', 0, key),
+          redis.multi().eval(script, 0, key).exec(),
+        ]);
+        assert.deepEqual([got, await redis.get(key)], [[1, 2, [[null, 3]]], '3']);
+      }
+    },
+  );
+
 longTest('under write-min-nodes 1 an ordinary write stays in doubt, and one to a group does not', async (t) => {
   const cluster = await startNodes(t, { count: 3, directives: { 'linearizable-keys': 'g g:' } });
   const { redis, loseReplies } = await behindRelays(t, cluster.nodes);

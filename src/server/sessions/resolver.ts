@@ -6,8 +6,8 @@ import { markOf } from '../../session/stamp.ts';
 import type { Runner } from '../execution/runner.ts';
 import { FENCE_MS } from '../forwarding/member-calls.ts';
 import type { SessionName } from './tokens.ts';
-import { type Unit, unitsOf } from './units.ts';
-import { type Evidence, verdictsOf } from './verdicts.ts';
+import { unitsOf } from './units.ts';
+import { type Evidence, placesOf, verdictsOf } from './verdicts.ts';
 import type { Question, Report, Witness } from './witness.ts';
 
 const NO_MAJORITY = new RetryableError('TRYAGAIN this node can not fence the session at the moment; ask another node');
@@ -44,6 +44,7 @@ export class Resolver {
     const [nodes, groups] = [new Map<string, Report>(), new Map<string, Report>()];
     const evidence: Evidence = {
       ...{ first, sentAt, home, coversOrdinary, members, owners, nodes, groups },
+      groupNames: cluster?.groups.all.map(({ name }) => name) ?? [],
       isAlone: owners.length === 1 && tag === this.ownTag,
       groupOf: (key) => cluster?.groups.at(runner.keys.groups.slotOf(key))?.name ?? '',
       minimumOf: (key) =>
@@ -62,7 +63,9 @@ export class Resolver {
     const hasMajority = () => 2 * members.filter((id) => nodes.has(id)).length > members.length;
     await this.until(() => hasMajority() || unanswered.size === 0, FENCE_MS);
     if (!hasMajority()) throw NO_MAJORITY;
-    const asked = [...groupsOf(units, evidence)].map((group) => this.askGroup(group, question, groups));
+    const places = new Set(units.flatMap((unit) => [...placesOf(unit, evidence)]));
+    places.delete('');
+    const asked = [...places].map((group) => this.askGroup(group, question, groups));
     if ((await Promise.all(asked)).includes(false)) throw NO_MAJORITY;
     const began = runner.clock.monotonic();
     const isAwaited = (id: string) =>
@@ -102,13 +105,4 @@ export class Resolver {
     }
     return true;
   }
-}
-
-/** Returns the groups that the requests may have written to. */
-function groupsOf(units: readonly Unit[], evidence: Evidence): Set<string> {
-  const groups = new Set<string>();
-  for (const { keys, effect } of units)
-    if (effect !== 'none') for (const key of keys) groups.add(evidence.groupOf(key));
-  groups.delete('');
-  return groups;
 }

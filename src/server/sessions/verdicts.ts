@@ -32,6 +32,7 @@ export interface Evidence {
   /** The reports on ordinary keys by the id of their node, and those on groups by name. */
   readonly nodes: ReadonlyMap<string, Report>;
   readonly groups: ReadonlyMap<string, Report>;
+  readonly groupNames: readonly string[];
   /** Returns the name of the key's group, or '' for an ordinary key. */
   groupOf(key: string): string;
   /** Returns the number of replicas that must have a write to an ordinary key. */
@@ -94,7 +95,8 @@ function replyOf({ keys }: Unit, records: readonly Recorded[], evidence: Evidenc
 }
 
 /** Returns true if the reports would have a record of any effect that the unit has had since this time. */
-function wouldShow({ effect, keys, mayHaveNote }: Unit, since: number, evidence: Evidence): boolean {
+function wouldShow(unit: Unit, since: number, evidence: Evidence): boolean {
+  const { effect, mayHaveNote } = unit;
   const { nodes, groups, home, owners, members, isAlone } = evidence;
   const isComplete = (report: Report | undefined) =>
     report !== undefined && (report.completeSince <= since || breaks.ignoresReach);
@@ -109,9 +111,18 @@ function wouldShow({ effect, keys, mayHaveNote }: Unit, since: number, evidence:
     owners.length === 1
       ? isAlone && isComplete(nodes.get(home))
       : evidence.coversOrdinary && owners.every((id) => id === home || isComplete(nodes.get(id)));
-  const places = new Set(keys.map((key) => evidence.groupOf(key)));
-  if (effect === 'more') places.add('');
-  return [...places].every((group) => (group === '' ? showsOrdinary() : isComplete(groups.get(group))));
+  return [...placesOf(unit, evidence)].every((group) =>
+    group === '' ? showsOrdinary() : isComplete(groups.get(group)),
+  );
+}
+
+/** Returns the groups that may have a record of the unit's effect, with '' for the records of the nodes. */
+export function placesOf({ effect, keys, usesAnyKey }: Unit, evidence: Evidence): Set<string> {
+  const places = new Set(effect === 'none' ? [] : keys.map((key) => evidence.groupOf(key)));
+  if (effect === 'none' || effect === 'keys') return places;
+  // A script that names no key belongs to the group of the keys that it finds.
+  for (const name of usesAnyKey ? evidence.groupNames : []) places.add(name);
+  return places.add('');
 }
 
 /** The keys that later requests have used, or may have used. */
