@@ -107,6 +107,13 @@ test("a program's own DYNAMO SESSION is refused, and does not end the session of
   assert.deepEqual(await loseReplies(() => [redis.incr('n')]), [1]);
 });
 
+test('a command that a transaction has refused is not told as queued', async (t) => {
+  const { redis, loseReplies } = await behindRelays(t, [await startNode(t)]);
+  const lines = ['MULTI', 'INCR n', 'WATCH n', 'MULTI', 'EXEC'].map((line) => line.split(' '));
+  const got = await loseReplies(() => lines.map(([name, ...args]) => redis.call(name, args)));
+  assert.deepEqual(got, ['OK', 'QUEUED', 'ERR', 'ERR', [1]]);
+});
+
 test('a server that has restarted has no records, and so leaves a write in doubt', async (t) => {
   const node = await startNode(t, { mode: 'process', directives: { appendfsync: 'always' } });
   const { redis, relays } = await behindRelays(t, [node]);

@@ -115,11 +115,7 @@ export class ReceiptTable {
    * @param after a log index that was decided before the command was first sent
    */
   find({ tag, sequence, connection }: CommandId, configurationNumber: number, after: number): Receipt | Missing {
-    if (this.index === null) {
-      this.index = { senders: new Map(), builtAt: this.now };
-      for (let i = this.evicted; i < this.rows.length; i++) this.addToIndex(this.rows[i]!);
-    }
-    const sender = this.index.senders.get(tag);
+    const sender = this.senderOf(tag);
     const receipt = sender?.receipts.get(sequence);
     if (receipt !== undefined) return receipt;
     if ((configurationNumber !== this.configurationNumber || after < this.completeAfter) && !breaks.repeatsDespiteGap)
@@ -131,6 +127,8 @@ export class ReceiptTable {
   /** Returns a session's receipts from the sequence number `from` on. Those from before the time `since` may be left out. */
   ofSession(tag: number, serial: number, from: number, since: number): Found[] {
     const found: Found[] = [];
+    // Thousands of blocked clients may ask at once, each for a time that begins before all rows.
+    if ((this.senderOf(tag)?.highest.get(serial) ?? -1) < from) return found;
     for (let i = this.rows.length - 1; i >= this.evicted && this.rows[i]!.seenAt >= since; i--) {
       const { index, receipts, seenAt } = this.rows[i]!;
       if (index > this.decided) continue;
@@ -163,6 +161,14 @@ export class ReceiptTable {
     if (this.index !== null) this.addToIndex(row);
     const maxBytes = Math.min(MAX_TABLE_BYTES.value, this.maxBytes());
     while (MAX_TABLE_BYTES.countIf(this.bytes > maxBytes)) this.evict();
+  }
+
+  private senderOf(tag: number): Sender | undefined {
+    if (this.index === null) {
+      this.index = { senders: new Map(), builtAt: this.now };
+      for (let i = this.evicted; i < this.rows.length; i++) this.addToIndex(this.rows[i]!);
+    }
+    return this.index.senders.get(tag);
   }
 
   private addToIndex({ receipts }: Row): void {

@@ -20,6 +20,11 @@ export const LOST_WRITES = errorReply(
 );
 export const EXEC_ABORT = errorReply('EXECABORT Transaction discarded because of previous errors.');
 export const NOT_IN_MULTI = errorReply('ERR Command not allowed inside a transaction');
+/** A node refuses these commands within a transaction, which goes on. */
+export const NOT_QUEUED = new Map([
+  ['multi', errorReply('ERR MULTI calls can not be nested')],
+  ['watch', errorReply('ERR WATCH inside MULTI is not allowed')],
+]);
 export const OWN_SESSIONS = errorReply('NOSESSION connect and the proxy keep their own sessions');
 
 /** Returns the reply of an `EXEC` whose watched keys may have changed. */

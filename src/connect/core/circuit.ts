@@ -208,7 +208,9 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     const { link, queue, party } = this;
     const { watch } = this.upstream;
     const isMoving = this.hasOpened && (this.move !== null || link?.phase !== 'open');
-    party.order.update(this, queue.firstSubscribing, isMoving);
+    // Nobody waits for a subscription that its own program delays.
+    const isStuck = this.isPaused || queue.first?.kind === 'blocking' || queue.first?.kind === 'wait';
+    party.order.update(this, isStuck ? null : queue.firstSubscribing, isMoving);
     // A subscriber that waits for its turn to dial goes first once it has a request.
     if (link === null && this.overlap?.old && this.timer === null && !queue.isEmpty) this.connect();
     if (link?.phase !== 'open' || link.hasWrittenBlind) return;

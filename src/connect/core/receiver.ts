@@ -4,6 +4,7 @@
  */
 import { INCOMPLETE, INVALID, splitArray } from '../wire/framer.ts';
 import { ARRAY, decode, ERROR, fieldOf, firstWord, NodeError, PUSH, SIMPLE, type Value } from '../wire/values.ts';
+import { HeardIds } from './heard-ids.ts';
 import type { Link } from './link.ts';
 import type { Request, Transaction } from './request.ts';
 import { REQUEST_BYTES } from './request-queue.ts';
@@ -29,6 +30,7 @@ export class Receiver {
   hasQuit = false;
   private progress: Progress | null = null;
   private readonly state: CircuitState;
+  private readonly heardIds = new HeardIds();
   private readonly sender: Sender;
 
   constructor(state: CircuitState, sender: Sender) {
@@ -112,10 +114,12 @@ export class Receiver {
   }
 
   private onMessage(link: Link, buf: Buffer, start: number, end: number): void {
-    const { overlap, output } = this.state;
+    const { overlap, output, ports } = this.state;
     const id = link.messageId;
     link.messageId = '';
-    if (overlap === null || overlap.passes(link, id, buf.subarray(start, end))) output.pass(buf, start, end);
+    const isLate = this.heardIds.isLate(id, ports);
+    // An overlap knows each message that the old link has delivered, and so drops nothing that has come out of order.
+    if (overlap === null ? !isLate : overlap.passes(link, id, buf.subarray(start, end))) output.pass(buf, start, end);
   }
 
   /** A request that is sent again gets all its confirmations again, and the program gets only those that it lacks. */
@@ -143,6 +147,7 @@ export class Receiver {
   }
 
   onLoss(): void {
+    this.heardIds.onLinkEnd(this.state.ports.now());
     if (this.progress !== null) this.progress.heard = 0;
   }
 

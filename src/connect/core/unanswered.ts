@@ -3,7 +3,7 @@
  * can't run a write twice, and can't let a read see a write that came after it. A node's verdicts (`resolution.ts`) say
  * which requests have run. Without them every write may have.
  */
-import { IN_DOUBT, LOST_MULTI, NO_REPLY, NOT_REPEATED, OK, QUEUED } from './answers.ts';
+import { IN_DOUBT, LOST_MULTI, NO_REPLY, NOT_QUEUED, NOT_REPEATED, OK, QUEUED } from './answers.ts';
 import type { Request, Transaction } from './request.ts';
 
 /** A request is given up after this many lost links, because it may be the reason for which they end. */
@@ -45,7 +45,8 @@ function isBarrier(request: Request, { isSettled, resends, verdicts }: Loss): bo
 function refusalOf(request: Request): Buffer | null {
   const { kind, transaction } = request;
   if (transaction !== null && kind === 'exec') return request.answer ?? LOST_MULTI;
-  if (transaction !== null) return kind === 'multi' || kind === 'discard' ? OK : QUEUED;
+  if (transaction !== null)
+    return kind === 'multi' || kind === 'discard' ? OK : (NOT_QUEUED.get(request.name) ?? QUEUED);
   // The keys of such a `WATCH` count as lost.
   if (kind === 'watch' || kind === 'unwatch') return OK;
   // Later requests rely on a setting.

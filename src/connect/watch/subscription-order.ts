@@ -7,9 +7,8 @@
  */
 import type { Ports, Timer } from '../wire/ports.ts';
 
-/** A write waits for at most this many ms for a move, and `PUBLISH` for at most this many for any other subscription. */
-export const MAX_MOVE_HOLD_MS = 2000;
-export const MAX_PUBLISH_HOLD_MS = 250;
+/** A write waits for at most this many ms. */
+export const MAX_HOLD_MS = 2000;
 
 interface Member {
   readonly ports: Ports;
@@ -21,8 +20,8 @@ export class SubscriptionOrder {
   turn = 0;
   /** For each circuit with an unconfirmed subscription, the last turn that a move has delayed. */
   private readonly delayedUpTo = new Map<Member, number>();
-  private readonly delayed = new Hold(MAX_MOVE_HOLD_MS);
-  private readonly unconfirmed = new Hold(MAX_PUBLISH_HOLD_MS);
+  private readonly delayed = new Hold();
+  private readonly unconfirmed = new Hold();
 
   /**
    * @param first the turn of the circuit's oldest subscription without a confirmation, or null
@@ -47,18 +46,13 @@ export class SubscriptionOrder {
   }
 }
 
-/** One kind of waiting, with its timeout. */
+/** The writes that wait for one set of subscriptions. */
 class Hold {
   /** The turn of each circuit's oldest subscription that is waited for. */
   readonly awaited = new Map<Member, number>();
   private readonly held = new Map<Member, Timer>();
   /** A wait for the subscriptions up to this turn has timed out, so nobody waits for them again. */
   private givenUp = 0;
-  private readonly maxMs: number;
-
-  constructor(maxMs: number) {
-    this.maxMs = maxMs;
-  }
 
   update(member: Member, first: number | null): void {
     const before = this.awaited.get(member);
@@ -76,7 +70,7 @@ class Hold {
         this.wakeAll();
         this.held.delete(member);
       };
-      if (!this.held.has(member)) this.held.set(member, member.ports.after(this.maxMs, giveUp));
+      if (!this.held.has(member)) this.held.set(member, member.ports.after(MAX_HOLD_MS, giveUp));
       return true;
     }
     this.release(member);

@@ -18,6 +18,7 @@ import { SeededRandom } from '../world/random.ts';
 
 const EPISODES = 3;
 const NEMESIS_MS = 15_000;
+const NOTICE_MS = 600;
 const READY_MS = 90_000;
 const RUN_MS = 1_200_000;
 /** The limits on what a node remembers. */
@@ -89,6 +90,8 @@ async function run(plan: SessionPlan, print?: (line: string) => void): Promise<V
         const fault = plan.only ?? (trouble === 'single' && nodes === 1 ? 'reset' : random.pick(kinds));
         cluster.trace.note(`fault: ${fault}`);
         await faults.strike(fault, random.pick(workload.processes));
+        // The nodes may notice a short fault only after its end, and the next one must not overlap with that.
+        if (trouble === 'single') await cluster.time.sleep(NOTICE_MS);
         await mustBeWhole();
         await cluster.time.sleep(1500);
       }

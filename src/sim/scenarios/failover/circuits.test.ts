@@ -5,7 +5,7 @@ import { Upstream } from '../../../connect/core/upstream.ts';
 import { Party } from '../../../connect/watch/choice.ts';
 import { MAX_DIALS } from '../../../connect/watch/dials.ts';
 import { CLOSE_MS } from '../../../connect/watch/gap-notices.ts';
-import { MAX_PUBLISH_HOLD_MS } from '../../../connect/watch/subscription-order.ts';
+import { MAX_HOLD_MS } from '../../../connect/watch/subscription-order.ts';
 import { Program } from '../../clients/program.ts';
 import { CLIENT_PORT, type Machine, SimCluster } from '../../cluster.ts';
 import { bulkSeeds, laterTest, longTest, test, tiers } from '../../effort.ts';
@@ -233,13 +233,12 @@ for (const [name, check] of Object.entries({
     });
     assert.ok(heard.length > 10 && !heard.includes(0), String(heard));
   },
-  async 'a subscription that is stuck delays a publisher only once'(s: Stage, listener: Program) {
+  async 'a subscription that waits behind a blocking pop delays no publisher'(s: Stage, listener: Program) {
     const publisher = s.program();
     void listener.send('BLPOP never 0', 'SUBSCRIBE later');
-    await publisher.send('PUBLISH news 1');
     const began = s.time.monotonic();
     await publisher.send('PUBLISH news 2');
-    assert.ok(s.time.monotonic() - began < MAX_PUBLISH_HOLD_MS / 2);
+    assert.ok(s.time.monotonic() - began < MAX_HOLD_MS / 10);
   },
   async 'a subscriber whose user has few channels counts once'(s: Stage) {
     const [counter, limited] = [s.program(), s.program()];
@@ -382,3 +381,33 @@ for (const fault of ['kill', 'pause', 'cut'] as const)
       });
     },
   );
+
+longTest('a subscriber that has moved does not hear a message again that reaches its new node late', async () => {
+  const s = new Stage(1, true);
+  await s.play(async () => {
+    await s.time.sleep(1000);
+    const [listener, home] = [
+      s.program(),
+      await s
+        .program()
+        .send('PING')
+        .then(() => s.node),
+    ];
+    const [origin, next] = s.machines.filter((machine) => machine !== home);
+    const at = (machine: Machine) =>
+      new Program({
+        ports: s.ports,
+        party: new Party(true),
+        upstream: new Upstream([{ host: machine.host, port: CLIENT_PORT }], s.ports, null),
+      });
+    for (const program of [listener, at(next)]) await program.send('HELLO 3', 'SUBSCRIBE news');
+    s.network.clog(origin.host, next.host);
+    await at(origin).send('PUBLISH news once');
+    s.network.cut(s.ports.host, origin.host);
+    s.kill(home);
+    while (listener.circuit.link?.phase !== 'open' || s.node !== next) await s.time.sleep(10);
+    s.network.healAll();
+    await s.time.sleep(2000);
+    assert.deepEqual(listener.messages, ['once']);
+  });
+});
