@@ -186,6 +186,20 @@ for (const count of [1, 3])
     },
   );
 
+longTest('a healthy node tells the item that it has popped, although another node is down', async (t) => {
+  const cluster = await startNodes(t, { count: 3, directives: ON_TWO_NODES });
+  const [home, , other] = cluster.nodes;
+  await other.kill();
+  await cluster.settled();
+  const { redis, relays } = await behindRelays(t, [home]);
+  await redis.rpush('jobs', 'first', 'second');
+  relays[0].losesReplies = true;
+  const popped = redis.blpop('jobs', 0);
+  await eventually(async () => assert.equal(await home.call('LLEN', 'jobs'), 1));
+  relays[0].cut();
+  assert.deepEqual([await popped, await redis.lrange('jobs', 0, -1)], [['jobs', 'first'], ['second']]);
+});
+
 longTest('under write-min-nodes 1 an ordinary write stays in doubt, and one to a group does not', async (t) => {
   const cluster = await startNodes(t, { count: 3, directives: { 'linearizable-keys': 'g g:' } });
   const { redis, loseReplies } = await behindRelays(t, cluster.nodes);

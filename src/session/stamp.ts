@@ -70,6 +70,10 @@ export class Stamp {
     return new Stamp(this.tag, this.serial, this.mark + 1, this.home);
   }
 
+  get isPutBack(): boolean {
+    return this.mark % 2 === 1;
+  }
+
   /** Returns true if a record may hold a reply of this length. */
   keeps(bytes: number): boolean {
     return !this.isPart && bytes <= MAX_RECORDED_BYTES;

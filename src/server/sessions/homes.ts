@@ -172,6 +172,9 @@ export class Homes implements SessionGate {
       stamp.isCovered = true;
       return 'run';
     }
+    // Without this record, the home's own report proves that the items were not put back.
+    if (home !== null && stamp.isPutBack)
+      this.records.replyCache.record(home.tag, home.serial, stamp.mark, READ, UNSURE);
     if (home !== null) this.classify(stamp, home, command, argv);
     if (!stamp.isCovered) return 'run';
     const standing = home === null ? 'valid' : this.standingOf(home);

@@ -76,6 +76,8 @@ function outcomeOf(unit: Unit, at: (position: number, offset?: number) => Record
   if (reply === null || !unit.isBlocking) return reply ?? 'DOUBT';
   const putBack = effectsAt(unit.last, 1);
   if (putBack.length > 0) return (replyOf(unit, putBack, evidence)?.[0] ?? ERROR) === ERROR ? 'DOUBT' : 'AGAIN';
+  const homeSince = evidence.nodes.get(evidence.home)?.completeSince ?? Number.POSITIVE_INFINITY;
+  if (homeSince <= evidence.sentAt && at(unit.last, 1).length === 0) return splitDeadline(reply)[1];
   // A node that has not reported may have put the items back, and they would then be delivered twice.
   const isInGroup = evidence.groupOf(unit.keys[0]) !== '';
   const poppedAt = own.reduce((latest, record) => Math.min(latest, record.at), Number.POSITIVE_INFINITY);
