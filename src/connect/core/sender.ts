@@ -60,13 +60,13 @@ export class Sender {
   }
 
   private maySend(link: Link, request: Request, move: Move | null): boolean {
-    const { tracking, admission, queue, party } = this.state;
+    const { tracking, admission, queue, party, ports } = this.state;
     if (link.blocker !== null || move?.holdsRequests || (tracking.isDue && tracking.mayResume)) return false;
     if (request.isLocal) return true;
     const { kind, name, turn } = request;
     const isWrite = kind === 'write' || kind === 'exec';
     if (isWrite && party.order.holds(this.state, turn, name === 'publish' || name === 'spublish')) return false;
-    if (kind === 'blocking' && request.placedIn === null && party.gaps.holds(this.state)) return false;
+    if (kind === 'blocking' && request.placedIn === null && party.gaps.holds(this.state, ports)) return false;
     if (link.session.isOpening && !NEEDS_NO_SESSION.has(kind)) return false;
     if (!admission.isAdmitted) {
       const refusal = admission.refusalOf(request);

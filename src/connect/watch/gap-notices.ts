@@ -2,9 +2,10 @@
  * Chooses the moment at which a party's subscribers are closed after a gap in their messages. Some programs, such as
  * Celery, then give up all their connections without reading them. An item that a blocking pop delivered at that moment
  * would be lost. So the pops that have lost their node first get their verdicts, the program gets time to read them, and
- * those circuits send no further pop until it has had time to close them.
+ * the next pop of each of those circuits waits until the program has had time to close it. That time begins when the
+ * pop arrives, because a busy program may look at its subscriber only then.
  */
-import type { Ports } from '../wire/ports.ts';
+import type { Ports, Timer } from '../wire/ports.ts';
 import type { Host } from './host.ts';
 
 /** A circuit that loses its link within this many ms of a subscriber has met the same failure. */
@@ -32,6 +33,8 @@ export class GapNotices {
   private noticedAt = Number.NEGATIVE_INFINITY;
   private readonly failed = new Set<Host>();
   private readonly due: (() => void)[] = [];
+  /** The circuits that have sent no pop since a notice, each with the timer of its pause, or null before its next pop. */
+  private readonly pauses = new WeakMap<Popper, Timer | null>();
 
   /** Calls `notice` when the program may learn of a gap at this host. */
   tell(host: Host, ports: Ports, notice: () => void): void {
@@ -48,8 +51,21 @@ export class GapNotices {
   }
 
   /** Returns true if the circuit's next pop must wait. The circuit is woken when that may have changed. */
-  holds({ lostAt }: Popper): boolean {
+  holds(popper: Popper, ports: Ports): boolean {
+    const { pauses } = this;
+    const resume = () => pauses.delete(popper) && popper.wake();
+    if (pauses.get(popper) === null) pauses.set(popper, ports.after(CLOSE_MS, resume));
+    return pauses.has(popper) || this.hasMetFailure(popper);
+  }
+
+  private hasMetFailure({ lostAt }: Popper): boolean {
     return lostAt >= this.firstAt - SAME_FAILURE_MS && lostAt <= this.lastAt + SAME_FAILURE_MS;
+  }
+
+  private owePause(popper: Popper): void {
+    this.pauses.get(popper)?.cancel();
+    this.pauses.set(popper, null);
+    popper.wake();
   }
 
   /** @param wasSettled true if no pop could deliver an item at the last look */
@@ -58,10 +74,13 @@ export class GapNotices {
     const now = ports.now();
     const mayFail = ({ link, lostAt }: Popper) =>
       link !== null && failed.has(link.host) && lostAt < this.firstAt && now < this.lastAt + SAME_FAILURE_MS;
-    const isSettled = ![...poppers].some((popper) => (popper.isResolving && this.holds(popper)) || mayFail(popper));
+    const isSettled = ![...poppers].some(
+      (popper) => (popper.isResolving && this.hasMetFailure(popper)) || mayFail(popper),
+    );
     if (due.length > 0 && isSettled && wasSettled) {
       this.noticedAt = now;
       for (const notice of due.splice(0)) notice();
+      for (const popper of poppers) if (this.hasMetFailure(popper)) this.owePause(popper);
     }
     if (due.length > 0 || now < this.noticedAt + CLOSE_MS) {
       ports.after(READ_MS, () => this.look(ports, isSettled));

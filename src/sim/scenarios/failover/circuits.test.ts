@@ -382,6 +382,27 @@ for (const fault of ['kill', 'pause', 'cut'] as const)
     },
   );
 
+for (const busyMs of [CLOSE_MS, 3 * CLOSE_MS, 60_000])
+  longTest(`a worker that is busy for ${busyMs} ms while its subscriber is closed loses no item`, async () => {
+    const s = new Stage(1, true);
+    await s.play(async () => {
+      await s.time.sleep(1000);
+      const [producer, worker, listener] = [s.program(), s.program(), new Program(s, { afterGap: 'close' })];
+      await listener.send('HELLO 3', 'SUBSCRIBE control');
+      await producer.send('LPUSH jobs 1 2');
+      await worker.send('BRPOP jobs 1');
+      const closed = new Promise((resolve) => (listener.onError = resolve));
+      s.kill(s.node);
+      await closed;
+      await s.time.sleep(busyMs);
+      // The worker asks for its next item before it looks at its sockets.
+      void worker.send('BRPOP jobs 1');
+      await s.time.sleep(CLOSE_MS / 2);
+      worker.circuit.destroy();
+      assert.deepEqual(await producer.send('LRANGE jobs 0 -1'), [['2']]);
+    });
+  });
+
 longTest('a subscriber that has moved does not hear a message again that reaches its new node late', async () => {
   const s = new Stage(1, true);
   await s.play(async () => {
