@@ -4,16 +4,10 @@
 import assert from 'node:assert/strict';
 import type { GrammeClient } from '../../src/client.ts';
 import { laterTest, longTest, test, tiers } from '../../src/sim/effort.ts';
-import type { TestCluster } from '../harness/cluster.ts';
 import { startNodes } from '../harness/start.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
 import { hostsOf, kept, nodeOf, open, outcome, reaches } from './clients.ts';
 import { Traffic } from './traffic.ts';
-
-async function preferredOf({ up, nodes }: TestCluster) {
-  const ring = (await up[0].call('DYNAMO', 'RING')) as unknown[];
-  return nodes.find(({ id }) => id === ring[ring.indexOf('preferred') + 1]);
-}
 
 test('a client leaves a killed, a frozen and a cut-off node, with its subscriber and its worker', async (t) => {
   const cluster = await startNodes(t, { count: 3 });
@@ -52,14 +46,14 @@ longTest('a client stays with the only node that it reaches, since no other can 
 
 longTest('a client follows the preferred node, but its pinned duplicates stay', async (t) => {
   const cluster = await startNodes(t, { count: 3, directives: { 'cluster-coordinators': 'one' } });
-  const lead = await eventually(async () => (await preferredOf(cluster)) ?? assert.fail('no node is preferred'));
+  const lead = await cluster.preferredLead();
   const redis = await open(t, hostsOf(cluster.nodes));
   await reaches(redis, (port) => port === lead.port);
   await lead.kill();
   await cluster.settled();
   // For a moment both the client and the other nodes may still name the dead lead.
   await reaches(redis, (port) => port !== lead.port);
-  await eventually(async () => assert.equal(redis.options.port, (await preferredOf(cluster))?.port));
+  await eventually(async () => assert.equal(redis.options.port, (await cluster.preferredBy())?.port));
   const next = nodeOf(cluster.nodes, redis);
 
   const pins: ((client: GrammeClient) => Promise<unknown>)[] = [
@@ -129,7 +123,7 @@ longTest('with five hosts and three probes, a client finds the preferred node an
   const clients = await Promise.all([1, 2, 3, 4].map(() => open(t, hostsOf(cluster.nodes))));
   for (const fault of ['kill', 'pause', null] as const) {
     await eventually(async () => {
-      const preferred = await preferredOf(cluster);
+      const preferred = await cluster.preferredBy();
       assert.ok(preferred?.state === 'up');
       for (const client of clients) assert.equal(client.options.port, preferred.port);
     });

@@ -50,6 +50,21 @@ export abstract class TestCluster<Node extends TestNode = TestNode> {
     return this.nodes.find((node) => node.id === id) ?? assert.fail(`the coordinator of ${key} is ${id}`);
   }
 
+  /** Returns the node that clients should use, in the view of a running node. */
+  async preferredBy(asked: Node = this.up[0]): Promise<Node | undefined> {
+    const ring = (await asked.call('DYNAMO', 'RING')) as unknown[];
+    return this.nodes.find(({ id }) => id === ring[ring.indexOf('preferred') + 1]);
+  }
+
+  /** Waits until all nodes prefer the lead. If the lead has started last, they prefer another node for a while. */
+  preferredLead(): Promise<Node> {
+    return eventually(async () => {
+      const lead = await this.coordinatorOf('any');
+      for (const node of this.up) assert.equal((await this.preferredBy(node))?.id, lead.id);
+      return lead;
+    });
+  }
+
   protected abstract sever(a: Node, b: Node): Promise<void>;
   protected abstract mend(cuts: readonly [Node, Node][]): Promise<void>;
 

@@ -80,10 +80,7 @@ longTest(
 
 longTest('all connections move to the lead when it returns, and lose no item and no message', async (t) => {
   const cluster = await startNodes(t, { count: 3, directives: { 'cluster-coordinators': 'one' } });
-  const lead = await eventually(async () => {
-    const ring = (await cluster.up[0].call('DYNAMO', 'RING')) as unknown[];
-    return cluster.nodes.find(({ id }) => id === ring[ring.indexOf('preferred') + 1]) ?? assert.fail('no lead');
-  });
+  const lead = await cluster.preferredLead();
   await lead.kill();
   await cluster.settled();
   const proxy = await startProxy(t, cluster.nodes);
