@@ -84,7 +84,10 @@ export class SessionWorkload {
 
   private async send(program: Program, prefix: string, ...lines: string[]): Promise<Resp[]> {
     const replies = await program.send(...lines);
-    for (const reply of replies) if (isError(reply)) this.errors.push({ prefix, code: String(reply) });
+    // The other loop's script may follow a last read whose reply is on the wire, and the read then has no record.
+    const isOvertaken = lines.at(-1)!.startsWith('GET') && replies.at(-1) === 'ABORTED';
+    for (const reply of isOvertaken ? replies.slice(0, -1) : replies)
+      if (isError(reply)) this.errors.push({ prefix, code: String(reply) });
     return replies;
   }
 
