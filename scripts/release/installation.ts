@@ -130,8 +130,12 @@ export class Project {
     project.install(tarball);
     assertClientContents(path.join(project.folder, 'node_modules', 'gramme-client'));
     fs.cpSync(path.join(this.folder, INIT_CLIENT), path.join(project.folder, INIT_CLIENT));
-    const server = path.join(this.folder, 'node_modules', 'gramme', 'dist', 'index.cjs');
-    project.checkClient('gramme-client', `import { start } from ${JSON.stringify(server)};`);
+    const server = path.join(this.folder, 'node_modules', 'gramme', 'dist', 'index.js');
+    // Only a dynamic import loads the same file in an ES module and in CommonJS.
+    project.checkClient(
+      'gramme-client',
+      `const start = async () => (await import(${JSON.stringify(server)})).start();`,
+    );
   }
 
   /**
