@@ -76,6 +76,8 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   private ending: [Error | null] | null = null;
   /** True while that call waits for its moment (`watch/gap-notices.ts`). */
   private hidesGap = false;
+  /** True for a subscriber that is closed after a gap, but first learns what has become of its writes. */
+  private closesAfterVerdicts = false;
   private readonly front: Front;
   private readonly choice: Choice;
   private readonly reader: RequestReader;
@@ -415,6 +417,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     if (openedAt >= 0) this.lose(link, reason, true);
     const { resolution } = this;
     if (resolution?.isOverdue) this.decide(resolution.sent, null, false);
+    if (this.isClosed) return;
     const mayGiveUp = choice.downMs >= options.patienceMs && !resolution?.isPostponed;
     if (this.isTorn) this.close(new Error('the connection to the node was lost within a long reply'));
     else if (isGivenUp) this.close(null);
@@ -438,8 +441,10 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     if (!this.isClosed) ports.soon(() => this.front.onLoss?.());
     // A program that closes the receiver of its invalidations knows that.
     if (!this.isClosed || !(this.hasHungUp || this.receiver.hasQuit)) this.tracking.onLoss();
+    const isGap = hasGap && settings.isListening && !this.isClosed;
+    this.closesAfterVerdicts = isGap && this.resolution !== null && this.options.afterGap === 'close';
     if (this.resolution === null) this.decide(sent, null, link.isSettled);
-    if (hasGap && settings.isListening && !this.isClosed) this.onGap(null);
+    if (isGap && !this.closesAfterVerdicts) this.onGap(null);
   }
 
   /** Answers those requests of a lost link that are not sent again. */
@@ -451,6 +456,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     for (const lost of [cut, tooLarge]) if (lost !== null) loseTransaction(lost, queue.all());
     if (doubts > 0) this.ports.soon(() => this.front.onDoubts?.(doubts));
     if (!this.isTorn) this.receiver.answerLocals();
+    if (this.closesAfterVerdicts && !this.isClosed) this.onGap(null);
   }
 
   /** Handles the loss of messages, or with an error the loss of a subscription or of the tracking. */

@@ -19,7 +19,7 @@ export class HeardIds {
     const [node, number] = [id.slice(0, dash), Number(id.slice(dash + 1))];
     if (this.earlier !== null && clock.now() >= this.forgetsAt) this.earlier = null;
     if (number <= (this.earlier?.get(node) ?? 0)) return true;
-    this.latest.set(node, number);
+    if (number > (this.latest.get(node) ?? 0)) this.latest.set(node, number);
     return false;
   }
 

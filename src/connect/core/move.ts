@@ -89,8 +89,10 @@ export class Move {
    */
   get step(): 'wait' | 'hang up' | 'leave' {
     const { link, reason, state } = this;
+    const isOverdue = state.ports.now() >= this.leaveBy;
+    if (isOverdue && link.session.current.token !== null && link.phase !== 'closed') return 'leave';
     if (link.phase !== 'open') return 'wait';
-    if (state.ports.now() >= this.leaveBy) return link.session.current.token === null ? 'hang up' : 'leave';
+    if (isOverdue) return 'hang up';
     const isSubscriber = state.settings.subscribed > 0 && !state.settings.isMonitor && reason !== 'unwell';
     if (link.blocker !== null && isSubscriber) return state.queue.sentCount === 1 ? 'leave' : 'wait';
     // A stopping node closes the link of a blocked command by itself.

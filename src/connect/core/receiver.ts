@@ -118,8 +118,9 @@ export class Receiver {
     const id = link.messageId;
     link.messageId = '';
     const isLate = this.heardIds.isLate(id, ports);
-    // An overlap knows each message that the old link has delivered, and so drops nothing that has come out of order.
-    if (overlap === null ? !isLate : overlap.passes(link, id, buf.subarray(start, end))) output.pass(buf, start, end);
+    // The old link of an overlap repeats nothing, so its messages pass even if they have come out of order.
+    if (isLate && link !== overlap?.old) return;
+    if (overlap?.passes(link, id, buf.subarray(start, end)) ?? true) output.pass(buf, start, end);
   }
 
   /** A request that is sent again gets all its confirmations again, and the program gets only those that it lacks. */

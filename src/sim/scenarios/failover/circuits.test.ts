@@ -1,6 +1,7 @@
 // @isolation simulated
 /** The client core on a simulated cluster: what its programs see while nodes stop and die, and while links break. */
 import assert from 'node:assert/strict';
+import { GapError } from '../../../connect/core/circuit.ts';
 import { Upstream } from '../../../connect/core/upstream.ts';
 import { Party } from '../../../connect/watch/choice.ts';
 import { MAX_DIALS } from '../../../connect/watch/dials.ts';
@@ -403,32 +404,71 @@ for (const busyMs of [CLOSE_MS, 3 * CLOSE_MS, 60_000])
     });
   });
 
-longTest('a subscriber that has moved does not hear a message again that reaches its new node late', async () => {
-  const s = new Stage(1, true);
-  await s.play(async () => {
-    await s.time.sleep(1000);
-    const [listener, home] = [
-      s.program(),
-      await s
-        .program()
-        .send('PING')
-        .then(() => s.node),
-    ];
-    const [origin, next] = s.machines.filter((machine) => machine !== home);
-    const at = (machine: Machine) =>
-      new Program({
-        ports: s.ports,
-        party: new Party(true),
-        upstream: new Upstream([{ host: machine.host, port: CLIENT_PORT }], s.ports, null),
-      });
-    for (const program of [listener, at(next)]) await program.send('HELLO 3', 'SUBSCRIBE news');
-    s.network.clog(origin.host, next.host);
-    await at(origin).send('PUBLISH news once');
-    s.network.cut(s.ports.host, origin.host);
-    s.kill(home);
-    while (listener.circuit.link?.phase !== 'open' || s.node !== next) await s.time.sleep(10);
-    s.network.healAll();
-    await s.time.sleep(2000);
-    assert.deepEqual(listener.messages, ['once']);
+for (const fault of ['kill', 'stop'] as const)
+  longTest(`a subscriber does not hear a message again that reaches its new node late: ${fault}`, async () => {
+    const s = new Stage(1, true);
+    await s.play(async () => {
+      await s.time.sleep(1000);
+      const listener = s.program();
+      await listener.send('HELLO 3', 'SUBSCRIBE news');
+      const home = s.node;
+      const [origin, next] = s.machines.filter((machine) => machine !== home);
+      const at = (machine: Machine) =>
+        new Program({
+          ports: s.ports,
+          party: new Party(true),
+          upstream: new Upstream([{ host: machine.host, port: CLIENT_PORT }], s.ports, null),
+        });
+      const publisher = at(origin);
+      await publisher.send('PING');
+      await at(next).send('HELLO 3', 'SUBSCRIBE news');
+      s.network.clog(origin.host, next.host);
+      void publisher.send('PUBLISH news once');
+      while (listener.messages.length === 0) await s.time.sleep(10);
+      s.network.cut(s.ports.host, origin.host);
+      void s[fault](home);
+      while (listener.circuit.link?.phase !== 'open' || s.node !== next) await s.time.sleep(10);
+      s.network.healAll();
+      await s.time.sleep(2000);
+      assert.deepEqual(listener.messages, ['once']);
+    });
   });
-});
+
+for (const fault of ['kill', 'pause', 'cut'] as const) {
+  const strike = (s: Stage, home = s.node) => {
+    const others = s.machines.filter((machine) => machine !== home).map(({ host }) => host);
+    if (fault === 'cut') s.network.partition([home.host], others);
+    else s[fault](home);
+  };
+
+  longTest(`a subscriber that is closed after a ${fault} first gets the reply to its write`, async () => {
+    const s = new Stage(1, true);
+    await s.play(async () => {
+      await s.time.sleep(1000);
+      const listener = new Program(s, { afterGap: 'close' });
+      await listener.send('HELLO 3', 'SUBSCRIBE control', 'INCR n');
+      const closed = new Promise((resolve) => (listener.onError = resolve));
+      s.network.clog(s.node.host, s.ports.host);
+      const replies = listener.send('INCR n');
+      await s.time.sleep(100);
+      strike(s);
+      assert.deepEqual(await replies, [2]);
+      assert.ok((await closed) instanceof GapError);
+    });
+  });
+
+  longTest(`a blocking command leaves its node as soon as a read after a ${fault}`, async () => {
+    const s = new Stage(1, true);
+    await s.play(async () => {
+      await s.time.sleep(1000);
+      const [reader, worker] = [s.program(), s.program()];
+      await reader.send('SET n 1');
+      await worker.send('XADD jobs 1-1 a b');
+      strike(s);
+      const replies = Promise.all([reader.send('GET n'), worker.send('XREAD BLOCK 10000 STREAMS jobs 0')]);
+      assert.deepEqual(await replies, [['1'], [[['jobs', [['1-1', ['a', 'b']]]]]]]);
+      const ms = worker.circuit.lostAt - reader.circuit.lostAt;
+      assert.ok(ms < 100, `the blocking command has stayed for ${ms} ms more`);
+    });
+  });
+}
