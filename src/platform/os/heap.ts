@@ -1,11 +1,19 @@
 /**
- * Tunes and drives V8's garbage collector. These settings apply to the whole process, so only a server that has a
- * process of its own uses this file. `background/reclaimer` decides when to collect.
+ * Tunes and drives V8's garbage collector. These settings apply to the whole process, so only a server or proxy that
+ * has a process of its own uses this file. `background/reclaimer` decides when to collect.
  */
 import { performance } from 'node:perf_hooks';
 import * as v8 from 'node:v8';
 import * as vm from 'node:vm';
 import type { Heap } from '../../ports/host.ts';
+
+/**
+ * Makes V8 begin a full collection when nine tenths of the room below the heap's limit are used. By itself V8 begins one
+ * whenever that room is smaller than the young generation. With a small heap that is so again as soon as one has ended.
+ */
+export function spaceOutCollections(): void {
+  v8.setFlagsFromString('--incremental-marking-hard-trigger=90');
+}
 
 /**
  * Makes V8 collect garbage earlier, at the price of more collections. Otherwise the heap grows to several times its
