@@ -76,6 +76,8 @@ export const breaks = {
   adoptsLongest: false,
   /** An entry is trimmed from a key group's log once it is decided, before a majority has it in its store. */
   settlesEarly: false,
+  /** A journal batch holds no reply if any of its records is in a key group's log, although the others are not. */
+  countsMixedBatchAsLogged: false,
   /** A read in a key group is answered without a majority confirming the leader's ballot. */
   readsUnconfirmed: false,
   /** A new leader that has missed entries starts serving without first comparing its store with other voters. */

@@ -34,6 +34,8 @@ export interface GroupDeps {
    * a slow disk, or still builds its search indexes.
    */
   stepsAside: (id: string) => boolean;
+  /** Returns the id of the node that clients should use, or null if the cluster has no lead. */
+  preferredNode: () => string | null;
   isExpelled: () => boolean;
   /** Returns true if `site-owner` gives the group to another site. */
   isOwnedElsewhere: (group: KeyGroup) => boolean;

@@ -43,6 +43,7 @@ export class Failover {
     this.referral = referral;
     this.drain = drain;
     this.preferredNode = new PreferredNode(cluster);
+    cluster.preferredNode = this.preferredNode;
     this.switchMaster = new SwitchMaster(server, cluster, drain);
     const hasPort = server.config.num('sentinel-port') > 0;
     this.election = hasPort ? new MasterElection(server, cluster, this.switchMaster) : null;
