@@ -3,7 +3,8 @@
  *
  * A socket created with `onread` reads into our own buffer and allocates nothing per read, which gives 50% more
  * unpipelined commands per second. Accepted sockets don't offer `onread`, so their handle is moved into a new socket.
- * This needs the semi-private `_handle`. Without that, and under TLS, the ordinary `data` event is used.
+ * This needs the semi-private `_handle`. A TLS socket is given the buffer after its handshake. If Node's internals are not
+ * as expected, the ordinary `data` event is used.
  *
  * Writes go directly to the handle too. The stream's buffering helps only when the system does not accept all bytes at
  * once, which is rare. If Node's internals are not as expected, writes use the stream.
@@ -56,6 +57,7 @@ interface WriteRequest {
 interface Handle {
   fd?: number;
   writeBuffer?(request: WriteRequest, bytes: Buffer): number;
+  useUserBuffer?(buffer: Buffer): void;
 }
 
 interface StreamWrap {
@@ -149,6 +151,23 @@ class SocketConnection implements Connection {
 
   readData(): void {
     this.socket.on('data', (chunk: Buffer) => this.handler.onData(chunk, 0, chunk.length));
+  }
+
+  /** Makes a TLS socket decrypt into the shared buffer, as `onread` does. It must also have `readData`. */
+  readTlsDirectly(): void {
+    const { socket } = this;
+    const symbols = Object.getOwnPropertySymbols(socket);
+    const [buffer, callback] = ['kBuffer', 'kBufferCb'].map((name) => symbols.find((s) => s.description === name));
+    const { _handle } = socket as unknown as { _handle?: Handle | null };
+    if (buffer === undefined || callback === undefined || _handle?.useUserBuffer === undefined) return;
+    const onRead = (bytes: number): boolean => {
+      // TLS passes on all that it has received, even after a pause. The stream keeps those bytes, and their order.
+      if (socket.isPaused() || socket.readableLength > 0) socket.push(Buffer.copyBytesFrom(shared, 0, bytes));
+      else if (!socket.destroyed) this.handler.onData(shared, 0, bytes);
+      return !socket.isPaused();
+    };
+    Object.assign(socket, { [buffer]: shared, [callback]: onRead });
+    _handle.useUserBuffer(shared);
   }
 
   /** From now on writes go to the socket's handle. */
@@ -318,6 +337,7 @@ function acceptStream(accepted: net.Socket, port: number, keepAlive: number): So
 function acceptTls(accepted: tls.TLSSocket, port: number, keepAlive: number): Connection {
   const connection = acceptStream(accepted, port, keepAlive);
   connection.isTls = true;
+  connection.readTlsDirectly();
   const name: unknown = accepted.authorized ? accepted.getPeerCertificate()?.subject?.CN : undefined;
   // A certificate with several common names identifies no user.
   if (typeof name === 'string') connection.commonName = Buffer.from(name).latin1Slice();
@@ -385,8 +405,12 @@ export class TcpTransport implements Transport {
     connection.fd = fdOf(socket);
     connection.isTls = options.tls !== undefined;
     // Bytes that are already decrypted must wait until the caller has set the handler.
-    if (options.tls !== undefined) setImmediate(() => connection.readData());
-    else connection.writeDirectly();
+    if (options.tls === undefined) connection.writeDirectly();
+    else
+      setImmediate(() => {
+        connection.readData();
+        connection.readTlsDirectly();
+      });
     return connection;
   }
 

@@ -2,6 +2,7 @@
 /** TLS for clients and for the bus, with a temporary CA made by `openssl`. */
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as net from 'node:net';
@@ -228,6 +229,57 @@ test('an outgoing connection loses no early bytes, and checks the other end', { 
   const dial = transport.connect({ host: '127.0.0.1', port: silent, timeoutMs: 100, tls: of('client') });
   await assert.rejects(dial, /no answer within 100 ms/);
   await plain.close();
+});
+
+test('a paused connection gets no bytes, and loses none, in either direction', { skip }, async (t) => {
+  const sent = randomBytes(1024 * 1024);
+  const receive = (c: Connection) =>
+    new Promise<[Buffer, number]>((resolve) => {
+      const chunks: Buffer[] = [];
+      let [isPaused, inPauses] = [false, 0];
+      const onData = (buf: Buffer, start: number, end: number) => {
+        inPauses += Number(isPaused);
+        if (chunks.push(Buffer.from(buf.subarray(start, end))) % 7 > 0) return;
+        isPaused = true;
+        c.pause();
+        setImmediate(() => {
+          isPaused = false;
+          c.resume();
+        });
+      };
+      c.handler = { onData, onEnd: () => resolve([Buffer.concat(chunks), inPauses]), onDrain() {}, onClose() {} };
+      c.write(sent, 0, sent.length);
+      c.halfClose();
+    });
+  let atServer!: Promise<[Buffer, number]>;
+  const listener = await transport.listen({ host: '127.0.0.1', port: 0, tls: of('server') }, (c) => {
+    atServer = receive(c);
+  });
+  t.after(() => listener.close());
+  const port = Number(listener.address.split(':')[1]);
+  const c = await transport.connect({ host: '127.0.0.1', port, timeoutMs: DEADLINE_MS, tls: of('client') });
+  for (const [got, inPauses] of [await receive(c), await atServer])
+    assert.deepEqual([got.equals(sent), inPauses], [true, 0]);
+});
+
+test('a connection decrypts into one buffer', { skip }, async (t) => {
+  const { listener, accepted, port } = await echo(of('server'));
+  t.after(() => listener.close());
+  const c = await transport.connect({ host: '127.0.0.1', port, timeoutMs: DEADLINE_MS, tls: of('client') });
+  t.after(() => c.destroy());
+  const buffers: Buffer[] = [];
+  c.handler = { onData: (buf) => void buffers.push(buf), onEnd() {}, onDrain() {}, onClose() {} };
+  await eventually(() => assert.equal(accepted.length, 1));
+  const { onData } = accepted[0].handler;
+  accepted[0].handler.onData = (buf, start, end) => {
+    buffers.push(buf);
+    onData(buf, start, end);
+  };
+  for (const n of [2, 4, 6]) {
+    c.write(Buffer.from('ping'), 0, 4);
+    await eventually(() => assert.equal(buffers.length, n));
+  }
+  assert.equal(new Set(buffers.slice(2)).size, 1);
 });
 
 test('the bus over TLS carries frames, and refuses nodes without a certificate', { skip }, async () => {
