@@ -13,7 +13,7 @@ import { historyFile } from './platform/os/history-file.ts';
 import { forgetLentFile, readNamedFile } from './platform/os/lent-files.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
 import { openFilesLimit, systemHost } from './platform/os/system.ts';
-import type { Engine } from './ports/engine.ts';
+import type { Engine, SyncPolicy } from './ports/engine.ts';
 import type { Log } from './ports/log.ts';
 import { findRedisFiles, takeOver } from './redis-takeover.ts';
 import { fitMaxClients } from './server/max-clients.ts';
@@ -30,7 +30,12 @@ export async function engineOf(config: Config, log: Log): Promise<Engine> {
   if (config.get('engine') === 'memory') return new MemoryEngine();
   const { SqliteEngine } = await import('./platform/sqlite/engine.ts');
   const cacheBytes = planMemory(config, systemHost).cache;
-  return new SqliteEngine({ directory: path.resolve(config.get('dir')), log, cacheBytes });
+  return new SqliteEngine({
+    directory: path.resolve(config.get('dir')),
+    log,
+    cacheBytes,
+    sync: config.get('appendfsync') as SyncPolicy,
+  });
 }
 
 export interface Serving {

@@ -15,7 +15,7 @@ import { CHECKSUMS, checksumLine, checksumOf } from '../os/backup-checksums.ts';
 import { makePrivateDirectory, PRIVATE_FILE_MODE } from '../os/backup-permissions.ts';
 import { diskSpace } from '../os/disk-space.ts';
 import { replaceFile } from '../os/replace-file.ts';
-import { DATA, Handle, JOURNAL, JOURNAL_PAGE_BYTES, NODE } from './files.ts';
+import { DATA, Handle, JOURNAL, NODE } from './files.ts';
 import type { JournalFile } from './journal-file.ts';
 import { parseLocation } from './long-batches.ts';
 import { syncFile } from './sync-file.ts';
@@ -167,7 +167,7 @@ export class SqliteBackup implements Backup {
     await copy.open('copier');
     try {
       await copy.exec(
-        `PRAGMA page_size = ${JOURNAL_PAGE_BYTES}; PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF; BEGIN; ${sql}; PRAGMA user_version = ${version}`,
+        `PRAGMA page_size = ${await journal.pageBytes()}; PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF; BEGIN; ${sql}; PRAGMA user_version = ${version}`,
       );
       for (let after = -1; after < last; ) {
         this.expectWanted();

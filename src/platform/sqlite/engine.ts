@@ -38,8 +38,10 @@ import {
   hasStoreFiles,
   isCorrupt,
   JOURNAL,
+  JOURNAL_PAGE_BYTES,
   LOCK,
   NODE,
+  SYNCED_JOURNAL_PAGE_BYTES,
 } from './files.ts';
 import { GroupLogsFile, MAX_WAL_PAGES } from './group-logs.ts';
 import { HintsFile } from './hints.ts';
@@ -71,6 +73,8 @@ export interface SqliteOptions {
    * True if the directory is a damaged copy that is being salvaged. A damaged named value is then logged and ignored.
    */
   isSalvage?: boolean;
+  /** The fsync policy at the start. It decides the page size of a new journal, and `setSync` applies it. */
+  sync?: SyncPolicy;
 }
 
 /**
@@ -126,7 +130,8 @@ export class SqliteEngine extends RowReader implements Engine {
   constructor(options: SqliteOptions) {
     super();
     this.options = options;
-    this.files = new DataFiles(options.directory, options.log);
+    const pageBytes = options.sync === 'always' ? SYNCED_JOURNAL_PAGE_BYTES : JOURNAL_PAGE_BYTES;
+    this.files = new DataFiles(options.directory, options.log, pageBytes);
     this.data = this.files.handle(DATA);
     this.reader = this.files.handle(DATA);
     this.dataWal = new WalSync(this.data);

@@ -38,13 +38,13 @@ class Node {
   readonly directory: string;
   batches = 0;
 
-  private constructor(directory: string) {
+  private constructor(directory: string, sync: SyncPolicy) {
     this.directory = directory;
-    this.engine = new SqliteEngine({ directory, log: new QuietLog(), cacheBytes: 1 << 20 });
+    this.engine = new SqliteEngine({ directory, log: new QuietLog(), cacheBytes: 1 << 20, sync });
   }
 
   static async start(t: Scope, policy: SyncPolicy, files: Files = new Map()): Promise<Node> {
-    const node = new Node(writeFiles(temporaryDirectory(t), files));
+    const node = new Node(writeFiles(temporaryDirectory(t), files), policy);
     const { engine } = node;
     atEnd(t, () => engine.close());
     await engine.open();
@@ -307,4 +307,38 @@ longTest('after a release without sync marks has run, a log counts as fsynced un
   next.expectNoDamage();
   assert.equal(next.batches, 7);
   await expectDamage(t, withFlip(upgraded, JOURNAL_LOG, '<content 6>'), JOURNAL_LOG);
+});
+
+for (const [first, pageBytes] of [
+  ['always', 4096],
+  ['everysec', 16_384],
+] as const)
+  for (const later of ['always', 'everysec'] as const)
+    longTest(`a journal with pages of ${pageBytes} bytes shows damage under appendfsync ${later}`, async (t) => {
+      const node = await Node.start(t, later, (await Node.start(t, first)).files);
+      await node.append(3);
+      const files = await node.sync();
+      const log = files.get(JOURNAL_LOG)!;
+      assert.equal(log.readUInt32BE(8), pageBytes);
+      assert.equal(Number(String(files.get('journal.db-synced')).split(' ')[1]), log.length);
+      // Without its header, only the database says how long the log's frames are.
+      const headless = new Map(files).set(JOURNAL_LOG, Buffer.from(log).fill(0x55, 0, 32));
+      const harmed = [headless, withFlip(files, JOURNAL_LOG, 10), withFlip(files, JOURNAL_LOG, '<content 3>')];
+      if (later === 'always') harmed.push(withoutSideFiles(headless));
+      for (const damaged of harmed) await expectDamage(t, damaged, JOURNAL_LOG);
+    });
+
+test('the sync mark is the same if SQLite does not tell the length of the log', async (t) => {
+  const node = await Node.start(t, 'everysec');
+  const { all } = Handle.prototype;
+  const marked = async () => {
+    await node.append(20);
+    const files = await node.sync();
+    assert.equal(Number(String(files.get('journal.db-synced')).split(' ')[1]), files.get(JOURNAL_LOG)!.length);
+  };
+  await marked();
+  t.mock.method(Handle.prototype, 'all', function (this: Handle, sql: string, ...params: unknown[]) {
+    return sql.includes('NOOP') ? Promise.reject(new Error('SQLITE_LOCKED')) : all.call(this, sql, ...params);
+  });
+  await marked();
 });

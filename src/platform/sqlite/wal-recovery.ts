@@ -10,7 +10,16 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { syncDirectory } from '../os/replace-file.ts';
-import { asideName, DATA, DATA_PAGE_BYTES, type DataFiles, JOURNAL, JOURNAL_PAGE_BYTES, NODE } from './files.ts';
+import {
+  asideName,
+  DATA,
+  DATA_PAGE_BYTES,
+  type DataFiles,
+  JOURNAL,
+  JOURNAL_PAGE_BYTES,
+  NODE,
+  storedPageBytes,
+} from './files.ts';
 import { syncFile } from './sync-file.ts';
 import { SyncMark } from './sync-mark.ts';
 import { checkLog, type LogState, type Syncing } from './wal-check.ts';
@@ -53,7 +62,9 @@ export class WalRecovery {
   }
 
   private async check(syncing: Syncing): Promise<LogState | null> {
-    const pageBytes = this.name === JOURNAL ? JOURNAL_PAGE_BYTES : DATA_PAGE_BYTES;
+    const journal = path.join(this.files.directory, JOURNAL);
+    const pageBytes =
+      this.name === JOURNAL ? ((await storedPageBytes(journal)) ?? JOURNAL_PAGE_BYTES) : DATA_PAGE_BYTES;
     const state = await checkLog(this.file, { syncing, mark: await this.mark.read(), pageBytes });
     // `node.db` is open already, because it holds the lock. So what SQLite has read of its log can't be taken back.
     const hasReadTooMuch = this.name === NODE && state !== null && state.readable > state.end;
