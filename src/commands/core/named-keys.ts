@@ -48,6 +48,28 @@ export class NamedKeys {
   has(db: number, key: string): boolean {
     const { original } = this;
     for (const i of this.compared) if (original.equals(i, key) && original.keyList!.databaseAt(i) === db) return true;
+    return this.isAmongOthers(db, key);
+  }
+
+  /** Returns true if argument `at` of a call is one of the few keys that are compared in place. It makes no string. */
+  isAmongFew(db: number, call: Argv, at: number): boolean {
+    const { original } = this;
+    const { buf, offsets } = call;
+    const start = offsets[2 * at];
+    const length = offsets[2 * at + 1] - start;
+    for (const i of this.compared) {
+      if (original.len(i) !== length) continue;
+      // The keys of one script mostly have the same prefix, so they are compared from their ends.
+      const from = original.offsets[2 * i];
+      let k = length - 1;
+      while (k >= 0 && original.buf[from + k] === buf[start + k]) k--;
+      if (k < 0 && original.keyList!.databaseAt(i) === db) return true;
+    }
+    return false;
+  }
+
+  /** Returns true for any other key that the command has. */
+  isAmongOthers(db: number, key: string): boolean {
     return this.names[db]?.has(key) ?? false;
   }
 

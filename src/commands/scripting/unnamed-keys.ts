@@ -26,6 +26,12 @@ const LIST_BYTES = 1024;
 /** A value above this many bytes takes more memory than adding its key does. */
 const LARGE_VALUE_BYTES = 1024;
 
+/** Only a lookahead needs the names of steps, and making them is slow. So this many steps stay without one. */
+const MAX_LATEST_STEPS = 32;
+
+/** A command's name, and then the database and the name of each of its keys. */
+type Step = (string | number)[];
+
 /** Finds the unnamed keys of one run of a script. */
 export class UnnamedKeys {
   private readonly c: CommandContext;
@@ -33,6 +39,8 @@ export class UnnamedKeys {
   private readonly examinesAll: boolean;
   /** When the run began, in ms of the monotonic clock. */
   private readonly began: number;
+  /** The steps that have run: the latest as they are, and the earlier ones by their names, each once. */
+  private latestSteps: Step[] = [];
   private steps: Set<string> | null = null;
   /** The number of keys to which the replies so far may lead. */
   private listedKeys = 0;
@@ -57,17 +65,20 @@ export class UnnamedKeys {
     // A single node skips this work until the script has met a key on disk.
     if (!this.examinesAll && c.client.progress === null) return null;
     const { namedKeys } = c;
-    let step = isStep(command) ? command.name : null;
+    const step: Step | null = isStep(command) ? [command.name] : null;
     let newKeys = 0;
     let mustAsk = false;
     let isCold = false;
     let isAbsent = false;
     for (const i of command.onlyKey > 0 ? [command.onlyKey] : (c.table.keyPositions(command.spec, part) ?? [])) {
-      const key = part.str(i);
       const number = part.databaseOf(i, db);
-      if (step !== null) step += ` ${key.length}:${number}:${key}`;
-      const isNamed = namedKeys.has(number, key);
-      if (isNamed && !mustAsk && c.lookahead === null) continue;
+      const isAmongFew = namedKeys.isAmongFew(number, part, i);
+      const skipsNamed = !mustAsk && c.lookahead === null;
+      if (isAmongFew && skipsNamed && step === null) continue;
+      const key = part.str(i);
+      step?.push(number, key);
+      const isNamed = isAmongFew || namedKeys.isAmongOthers(number, key);
+      if (isNamed && skipsNamed) continue;
       const database = c.keys.databasesByNumber[number];
       const slot = part.slot(i, c.keys.groups);
       const isOnDisk = !c.keys.isKnown(database, key, slot);
@@ -83,7 +94,7 @@ export class UnnamedKeys {
         isAbsent ||= !c.keys.shard(database, slot).has(key);
     }
     if (c.lookahead === null && !mustAsk) {
-      if (step !== null) (this.steps ??= new Set()).add(step);
+      if (step !== null) this.noteStep(step);
       return null;
     }
     const now = c.server.clock.monotonic();
@@ -91,11 +102,21 @@ export class UnnamedKeys {
     c.lookahead.onCall(newKeys, now);
     if (c.lookahead.isOver(now) || command.follows || command.spec.findsKeys) throw new RunAgain();
     if (command.write) {
-      const madeUp = c.lookahead.replyTo(command, step);
+      const madeUp = c.lookahead.replyTo(command, step && JSON.stringify(step));
       if (madeUp !== null && command.onlyKey > 0) (this.unwritten ??= new Set()).add(part.str(command.onlyKey));
       return madeUp;
     }
     return (isAbsent ? this.examples!.get(command) : undefined) ?? (isCold ? NIL : null);
+  }
+
+  private noteStep(step: Step): void {
+    if (this.latestSteps.push(step) >= MAX_LATEST_STEPS) this.namesOfSteps();
+  }
+
+  private namesOfSteps(): Set<string> {
+    const names = (this.steps ??= new Set());
+    for (const step of this.latestSteps.splice(0)) names.add(JSON.stringify(step));
+    return names;
   }
 
   /** Returns true if a key is added although the script could use it at once. */
@@ -119,7 +140,7 @@ export class UnnamedKeys {
   private lookAhead(call: number, now: number): Lookahead {
     const { client, whole } = this.c;
     client.keepProgress();
-    const lookahead = new Lookahead(this.steps ?? new Set(), whole.int(1), { calls: call, ms: now - this.began }, now);
+    const lookahead = new Lookahead(this.namesOfSteps(), whole.int(1), { calls: call, ms: now - this.began }, now);
     lookahead.allowKeys(this.listedKeys);
     return lookahead;
   }

@@ -14,7 +14,6 @@ import { breaks } from '../../base/planted-bugs.ts';
 import { PUSH_BYTES } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Group as KeyGroup } from '../../cluster/consensus/group.ts';
-import { nameOf } from '../../cluster/leases/lock-table.ts';
 import { emptyReplicaSet, type QuorumBatch, type ReplicaSet } from '../../cluster/quorum/quorum-batch.ts';
 import type { SentOperation } from '../../cluster/replication/fan-out.ts';
 import { BEGUN, type RequestName, replyBytes, UNSURE } from '../../cluster/replication/reply-cache.ts';
@@ -227,14 +226,16 @@ export class Commit {
     const hasMinimum = this.current.routes.writeMin() > 1;
     const { runner, cluster } = this;
     const places: KeyPlace[] = [];
-    for (const i of runner.table.keyPositions(command.spec, argv) ?? [])
-      if (hasMinimum || cluster.uncommitted.isOpen(argv.slot(i, runner.keys.groups)))
-        places.push(runner.store.placeOf(runner.dbOf(argv, i), argv.str(i)));
+    for (const i of runner.table.keyPositions(command.spec, argv) ?? []) {
+      const slot = argv.slot(i, runner.keys.groups);
+      if (hasMinimum || cluster.uncommitted.isOpen(slot))
+        places.push({ db: runner.dbOf(argv, i), key: argv.str(i), slot });
+    }
     if (places.length === 0) return NO_KEYS;
-    const written = new Set<string>();
+    const written: Set<string>[] = [];
     for (let change: UndoRecord | null = changes; change !== null; change = change.next)
-      written.add(`${change.o.db}:${change.o.key}`);
-    return places.filter((place) => !written.has(nameOf(place)));
+      (written[change.o.db] ??= new Set()).add(change.o.key);
+    return places.filter(({ db, key }) => !written[db.index]?.has(key));
   }
 
   /**

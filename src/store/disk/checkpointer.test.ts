@@ -123,3 +123,22 @@ for (const command of ['SWAPDB', 'FLUSHDB'])
       await time.during(next.keys.catchUpAll());
       assert.deepEqual(counts(next.keys), isJournaled ? counts(keys) : [0, 1, 0]);
     });
+
+for (const deletes of [true, false])
+  test(`a checkpoint ${deletes ? 'waits for keys that are deleted soon' : 'does not wait for keys that stay'}`, async () => {
+    const [time, engine] = [new VirtualTime(), new MemoryEngine()];
+    const ports = { engine, clock: time, timers: time, random: new SeededRandom(1), log: new QuietLog() };
+    const options = { databases: 1, partitions: 16, maxSiblings: 10, sync: 'everysec' } as const;
+    const { keys, checkpointer, journal } = await time.during(startStore({ ...ports, ...options }));
+    const [db] = keys.databases;
+    keys.isSoleMember = false;
+    for (let i = 0; i < 1000; i++) {
+      const key = `job${i}`;
+      keys.strings.set(db, null, key, slotOf(key), 'v', 0);
+      if (deletes) keys.writer.remove(db, keys.objectOf(db, key, slotOf(key))!);
+      await time.advance(5);
+    }
+    assert.equal(checkpointer.rows === 0, deletes);
+    await time.advance(11_000);
+    assert.deepEqual([checkpointer.rows, journal.backlogBytes], [1000, 0]);
+  });

@@ -4,6 +4,7 @@
  */
 
 import { tunable } from '../../base/tunable.ts';
+import { NONE } from '../../crdt/core/kinds.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Shard } from '../memory/shard.ts';
@@ -91,6 +92,8 @@ export class Packer {
         if (!next.done) {
           looked++;
           const o = next.value;
+          // A tombstone is never packed, and nothing reads it.
+          if (o.type === NONE && !isMany && !isTooMany) continue;
           // A read may have built an index, which the account would otherwise miss until the next write.
           if (o.state !== null || o.bytes !== null) keys.accounts.updateBytes(o);
           if (isMany) this.unloader.noteObject(o);
