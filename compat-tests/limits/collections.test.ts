@@ -18,8 +18,13 @@ longTest('durable writes to a few keys do not start one full collection after an
     new PerformanceObserver((list) => {
       for (const { detail } of list.getEntries())
         if (detail.kind === constants.NODE_PERFORMANCE_GC_MAJOR) appendFileSync(${JSON.stringify(file)}, '.');
-    }).observe({ entryTypes: ['gc'] });`;
-  const flags = ['--max-semi-space-size=32', `--import=data:text/javascript,${encodeURIComponent(counter)}`];
+    }).observe({ entryTypes: ['gc'] });
+    process.on('SIGUSR2', () => gc());`;
+  const flags = [
+    '--max-semi-space-size=32',
+    '--expose-gc',
+    `--import=data:text/javascript,${encodeURIComponent(counter)}`,
+  ];
   const command = [process.execPath, ...flags, SERVER];
   const node = await startNode(t, { mode: 'process', command, directives: { appendfsync: 'always' } });
   const redis = await node.connect();
@@ -33,6 +38,8 @@ longTest('durable writes to a few keys do not start one full collection after an
     return readFileSync(file).length - before;
   };
   await countDuringWrites();
+  // Only the first full collection fits the heap's limit to its size.
+  process.kill(node.child.pid, 'SIGUSR2');
   const count = await countDuringWrites();
-  assert.ok(count <= 5, `${count} full collections`);
+  assert.ok(count >= 1 && count <= 5, `${count} full collections`);
 });
