@@ -19,7 +19,7 @@ import { needs } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
 import { atEnd } from '../harness/scope.ts';
-import { GRAMME, startNodes } from '../harness/start.ts';
+import { GRAMME, startNode, startNodes } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
@@ -167,4 +167,29 @@ longTest('nodes are upgraded one by one', { skip }, async (t) => {
   await allAggregate('SORTBY 1 @f MAX 1 LIMIT 1 1', ['f', '11']);
   await cluster.node(1).call('DEL', ...KEYS);
   await allCount(0);
+});
+
+longTest('the last release opens a journal with small pages, and notices damage to its log', { skip }, async (t) => {
+  const old = [process.execPath, ...NODE_FLAGS, await buildOldServer(t)];
+  const node = await startNode(t, { mode: 'process', directives: { appendfsync: 'always' } });
+  const log = path.join(node.directory, 'journal.db-wal');
+  const writeAndStart = async (command: readonly string[], key: string, harm = (_: Buffer) => {}) => {
+    await node.call('SET', key, `<value of ${key}>`);
+    await node.kill();
+    const bytes = fs.readFileSync(log);
+    assert.equal(bytes.readUInt32BE(8), 4096);
+    harm(bytes);
+    fs.writeFileSync(log, bytes);
+    node.launch = { ...node.launch, command };
+    await node.restart();
+  };
+  await writeAndStart(old, 'a');
+  await writeAndStart(GRAMME, 'b');
+  await writeAndStart(old, 'c');
+  assert.deepEqual(await node.call('MGET', 'a', 'b', 'c'), ['<value of a>', '<value of b>', '<value of c>']);
+  assert.doesNotMatch(node.log, /damaged/);
+  await writeAndStart(old, 'd', (bytes) => {
+    bytes[bytes.indexOf('<value of d>')] ^= 1;
+  });
+  assert.match(node.log, /a write-ahead log is damaged/);
 });
