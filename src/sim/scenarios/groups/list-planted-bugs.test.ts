@@ -94,6 +94,11 @@ longTest('planted: a change ends before the keys have reached their new replicas
   isCaught('endsMoveEarly', /order when calm:/, ONE_COPY, async (s) => {
     s.orderly = true;
     await s.count();
+    // The keys leave their old replica only after seconds, so no periodic handoff comes before the next commands.
+    const { trees } = s.homeOfGroup('counters').server!.routing!.cluster;
+    const keysOf = trees.keysOf.bind(trees);
+    const late = s.sleep(5000);
+    trees.keysOf = (...args) => late.then(() => keysOf(...args));
     await s.change(s.machines[0], REMOVE);
     await s.count();
   }),
