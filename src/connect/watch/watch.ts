@@ -17,7 +17,7 @@ const REPROBE_MS = 500;
 const CALM_MS = 2000;
 /** This process has stalled if the watch has not run for this many ms. A stopping node gives a longer notice. */
 const STALL_MS = 3 * PROBE_MS;
-/** During an alarm this many hosts are probed, or else those in use and one more. */
+/** During an alarm this many hosts are probed, or else those in use, a witness, and one that may be the preferred. */
 const ALARM_PROBES = 3;
 
 /** The findings of one moment. */
@@ -184,7 +184,8 @@ export class Watch implements HostListener {
     const witness = usable.filter((host) => !needed.includes(host) && host.id !== '').slice(0, 1);
     const kept = needed.filter((host) => host.links > 0 || (host.id !== '' && host.id === id));
     const ranked = new Set([...kept, ...witness, ...unknown, ...usable, ...byLastFailure]);
-    return [...ranked].slice(0, Math.max(ALARM_PROBES, kept.length + 1));
+    const others = unknown.length > 0 ? witness.length + 1 : 1;
+    return [...ranked].slice(0, Math.max(ALARM_PROBES, kept.length + others));
   }
 
   private arrangeProbes(): void {

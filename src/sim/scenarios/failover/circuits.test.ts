@@ -472,3 +472,34 @@ for (const fault of ['kill', 'pause', 'cut'] as const) {
     });
   });
 }
+
+for (const used of [1, 2, 3])
+  longTest(`programs at ${used} of five hosts find a preferred node that they have never reached`, async () => {
+    const settings = [['cluster-coordinators', 'one']];
+    const s = new SimCluster({ seed: 1, nodes: 5, n: 5, partitions: 4, appendfsync: 'everysec', settings });
+    await s.play(async () => {
+      await s.time.sleep(11_000);
+      const lead = s.machines.find(({ server }) => server!.preferredNode!.id === server!.nodeId)!;
+      const ports = new CircuitPorts(s.network, s.time, '10.4.0.1', 1);
+      const addresses = s.machines.map(({ host }) => ({ host, port: CLIENT_PORT }));
+      const upstream = new Upstream(addresses, ports, null);
+      const programs: Program[] = [];
+      // Each program can reach only the hosts of the earlier programs and one more, and is sent to that one.
+      for (const { host } of s.machines) s.network.cut(ports.host, host);
+      for (const { host } of s.machines.filter((machine) => machine !== lead).slice(0, used + 1)) {
+        s.network.heal(ports.host, host);
+        const party = new Party(false);
+        party.host = upstream.watch.hosts.find(({ address }) => address.host === host)!;
+        for (let ms = 0; programs.length > 0 && !upstream.watch.findings.good.includes(party.host); ms += 100) {
+          assert.ok(ms < 60_000, `${host} is not probed`);
+          await s.time.sleep(100);
+        }
+        if (programs.length === used) break;
+        programs.push(new Program({ ports, party, upstream }, { patienceMs: 60_000 }));
+        await programs.at(-1)!.send('PING');
+      }
+      s.network.healAll();
+      await s.time.sleep(20_000);
+      for (const { circuit } of programs) assert.equal(circuit.link?.host.address.host, lead.host);
+    });
+  });
