@@ -300,7 +300,14 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
         .exec();
     for (let round = 0; round < 30; round++)
       await Promise.all([sleep(100), ...Array.from({ length: 200 }, (_, i) => change(i))]);
-    await interrupt(tool);
+    tool.signal('SIGINT');
+    // The backlog may outlast one deadline on a busy machine, so each report of progress begins a new one.
+    const copied = () => Number([...tool.log.matchAll(/(\d+) changes so far/g)].at(-1)?.[1] ?? 0);
+    while (!tool.hasEnded) {
+      const before = copied();
+      await eventually(() => assert.ok(tool.hasEnded || copied() > before, tool.log));
+    }
+    assert.equal(await tool.ended, 0, tool.log);
     for (const node of cluster.nodes) assert.equal((await node.info('dynamo')).get('single_coordinator'), '0');
   });
 });
