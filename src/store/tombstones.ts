@@ -26,7 +26,7 @@ export interface Tombstone extends KeyPlace {
 }
 
 function isOld(o: StoredKey, horizon: number): boolean {
-  if (o.type !== NONE || o.contextHash() === 0 || o.highestTimestamp() > horizon) return false;
+  if (o.type !== NONE || o.highestTimestamp() > horizon || o.contextHash() === 0) return false;
   return o.state === null || (isTombstone(o.state) && o.state.rememberedRemovals === null);
 }
 

@@ -321,7 +321,8 @@ export interface CommandContext {
   /** Like `read`, but returns an object that only looks up single items. */
   look(i: number, type: number): ItemLookup | null;
   /**
-   * Begins a change of the collection in argument i. The key need not exist yet.
+   * Begins a change of the collection in argument i. The key need not exist yet. The object is valid only until the
+   * handler returns.
    * @param anew true to replace whatever the key holds
    */
   change(i: number, type: number, anew?: boolean): CollectionChange;

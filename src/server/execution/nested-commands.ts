@@ -19,6 +19,7 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Progress } from '../../session/client.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import type { Database } from '../../store/keyspace/database.ts';
+import type { ChangePool } from '../../store/write/change-pool.ts';
 import { type CommandStats, countCall } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
 import { RunMemory } from './run-memory.ts';
@@ -31,6 +32,7 @@ import type { TrackedReads } from './tracked-reads.ts';
  * turn.
  */
 export interface OuterCommand extends CommandContext, Runner {
+  readonly changes: ChangePool;
   random: Random;
   isScripted: boolean;
   /** The arguments of the outer command while a nested command runs, and null otherwise. */
@@ -162,7 +164,9 @@ export class NestedCommands {
     // MONITOR shows a script before the commands that the script calls.
     if (isSeen) this.commandStats.addScriptLine(client, command, part);
     try {
+      c.changes.beforeHandler();
       command.handler(c);
+      c.changes.afterHandler();
     } catch (error) {
       const waits = error === MISS || error instanceof RunAgain;
       if ((waits && !c.hasFlushed) || error instanceof Abort) throw error;

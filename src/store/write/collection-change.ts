@@ -51,6 +51,7 @@ import {
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { COUNTING_TYPES, eventClassOf, HASH, ITEM_KINDS, isModuleType, LIST, NONE } from '../../crdt/core/kinds.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
+import { Argv } from '../../resp/argv.ts';
 import { LEAVES_AT_HAND, LEAVES_ON_DEMAND } from '../keyspace/command-scope.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
 import { fadedRecords, writerOf } from '../keyspace/item-records.ts';
@@ -68,23 +69,24 @@ import { mustRecordState } from './removal-room.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 const EMPTY_CONTEXT = new Context();
+const NO_ARGUMENTS: Arguments = new Argv();
 
 /** A command's pending changes to one collection, which may be new or may replace what the key holds. */
 export class CollectionChange implements KeyPlace {
   /** The number of items that the collection will have after the changes so far. */
-  size: number;
+  size = 0;
   /** True if the collection is too large for Redis's compact encoding. As in Redis, it never converts back. */
-  isLarge: boolean;
+  isLarge = false;
   /** The share of `Keyspace.wholeKeyBytes` above which `done` refuses to make the key larger (`key-size-limit.ts`). */
   maxShare = GROWING_SHARE;
   private readonly keys: WritableKeyspace;
-  readonly db: Database;
-  readonly slot: number;
-  private readonly argv: Arguments;
+  db!: Database;
+  slot = 0;
+  private argv = NO_ARGUMENTS;
   /** The index of the argument with the key. `keyText` is decoded lazily, since a packed collection needs no string. */
-  private readonly keyAt: number;
+  private keyAt = 0;
   private keyText: string | null = null;
-  private readonly type: number;
+  private type = NONE;
   /** True if the collection is small or new, and so is stored and changed as one packed record of bytes. */
   isPacked = false;
   /** The address of the collection's packed record, or `NOT_PACKED` if the collection is new or is an object. */
@@ -115,7 +117,7 @@ export class CollectionChange implements KeyPlace {
   private foundExists = false;
   foundNum = 0;
   private usesArgvItems = false;
-  private readonly removes: EntryRef[] = [];
+  private removes: EntryRef[] = [];
   private bulk: BulkItems | null = null;
   private removals: BulkRemovals | undefined = undefined;
   /** The timestamp that was drawn last. It begins as NaN and not as 0, so that V8 stores a double from the start. */
@@ -134,16 +136,22 @@ export class CollectionChange implements KeyPlace {
   private earlyFields: Set<string> | null = null;
   private notedFields: string[] | undefined = undefined;
 
+  /** See `begin`. */
+  constructor(keys: WritableKeyspace, db: Database, argv: Arguments, i: number, type: number, anew = false) {
+    this.keys = keys;
+    this.begin(db, argv, i, type, anew);
+  }
+
   /**
-   * Begins a change to a collection. An expired key is treated as missing. Throws MISS if the key must be loaded from
-   * disk first, and WRONGTYPE if it holds another type.
+   * Begins a change to a collection, in an object that is new or cleared. An expired key is treated as missing.
+   * Throws MISS if the key must be loaded from disk first, and WRONGTYPE if it holds another type.
    * @param i The index of the argument with the key.
    * @param anew If true, the collection replaces whatever the key holds, including its expiry time.
    */
-  constructor(keys: WritableKeyspace, db: Database, argv: Arguments, i: number, type: number, anew = false) {
+  begin(db: Database, argv: Arguments, i: number, type: number, anew: boolean): void {
+    const { keys } = this;
     const { packed } = keys;
     const found = packed.find(db.index, argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1]);
-    this.keys = keys;
     this.db = db;
     this.argv = argv;
     this.keyAt = i;
@@ -152,8 +160,6 @@ export class CollectionChange implements KeyPlace {
         ? keys.groups.slotOfBytes(argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1])
         : packed.slot(found);
     this.type = type;
-    this.size = 0;
-    this.isLarge = false;
     const address = anew ? NEEDS_OBJECT : keys.editableCollection(this, found);
     if (address === NEEDS_OBJECT) {
       this.useAsBase(anew);
@@ -165,6 +171,23 @@ export class CollectionChange implements KeyPlace {
     if (packed.type(address) !== type) throw WRONG_TYPE;
     this.size = packed.itemCount(address);
     this.isLarge = packed.hasOutgrown(address);
+  }
+
+  /** Forgets the change, so that the object holds no user's data and `begin` may be called again. */
+  clear(): void {
+    this.argv = NO_ARGUMENTS;
+    this.size = this.foundArgument = this.foundNum = 0;
+    this.isLarge = this.wasLarge = this.isPacked = this.foundExists = this.usesArgvItems = false;
+    this.maxShare = GROWING_SHARE;
+    this.record = NOT_PACKED;
+    this.keyText = this.state = this.o = this.replaced = this.oldItems = this.cachedEntry = null;
+    this.cachedField = this.foundField = '';
+    this.argvItems = this.fieldItems = this.bulk = this.increments = this.stepReplaces = this.records = null;
+    this.fieldDeadlines = this.earlyFields = null;
+    this.removals = this.notedFields = undefined;
+    this.to = Number.NaN;
+    // The event that was written may still refer to the old list.
+    if (this.removes.length > 0) this.removes = [];
   }
 
   get key(): string {
