@@ -11,6 +11,7 @@ import type { ProcessNode } from '../harness/node.ts';
 import { info } from '../harness/pipeline.ts';
 import { SERVER } from '../harness/project.ts';
 import { startNode } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 import { expectNoError, Growth, MEASURED_ITEMS, STRUCTURES, type Structure, type Words } from './structures.ts';
 
 const MB = 2 ** 20;
@@ -54,14 +55,23 @@ const MEASURED = [
   `--import=data:text/javascript,${encodeURIComponent(COLLECTOR)}`,
 ];
 
+/**
+ * Returns the processor time of a process's main thread so far, in ms. Linux's count lags by some ms while the thread
+ * runs, so this function waits until the thread sleeps.
+ */
+async function timeAtRest(pid: number): Promise<number> {
+  const read = (file: string) => readFileSync(`/proc/${pid}/${file}`, 'latin1');
+  await eventually(() => assert.match(read('stat'), /\) S /));
+  return Number.parseInt(read('schedstat'), 10) / 1e6;
+}
+
 /** Returns the least processor time that the node's main thread needs for its metrics, in ms. */
 async function leastScrapeTime({ child, pages }: ProcessNode): Promise<number> {
-  const spent = () => Number.parseInt(readFileSync(`/proc/${child.pid}/schedstat`, 'latin1'), 10) / 1e6;
   let least = Number.POSITIVE_INFINITY;
   for (let round = 0; round < ROUNDS; round++) {
-    const began = spent();
+    const began = await timeAtRest(child.pid);
     assert.match(await (await fetch(`${pages}/metrics`)).text(), /gramme_keys/);
-    least = Math.min(least, spent() - began);
+    least = Math.min(least, (await timeAtRest(child.pid)) - began);
   }
   return least;
 }
