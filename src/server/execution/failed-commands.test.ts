@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import type { CommandContext } from '../../commands/core/command.ts';
 import { COMMANDS } from '../../commands/index.ts';
 import { SimCluster } from '../../sim/cluster.ts';
+import { CollectionChange } from '../../store/write/collection-change.ts';
 
 const CASES: [command: string, before: string[][], args: string[]][] = [
   [
@@ -39,20 +40,16 @@ function failing(name: string): () => void {
   const { handler } = spec;
   spec.handler = (c) => {
     const { events } = c.keys.stats;
-    const { change } = c;
-    c.change = (...args) => {
-      const found = change.apply(c, args);
-      const { done } = found;
-      found.done = (...words) => {
-        if (c.keys.stats.events > events) throw new Error('on purpose');
-        return done.apply(found, words);
-      };
-      return found;
+    const { prototype } = CollectionChange;
+    const { done } = prototype;
+    prototype.done = function (...words) {
+      if (c.keys.stats.events > events) throw new Error('on purpose');
+      return done.apply(this, words);
     };
     try {
       handler(c);
     } finally {
-      c.change = change;
+      prototype.done = done;
     }
   };
   return () => {
