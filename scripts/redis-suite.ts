@@ -19,7 +19,7 @@ import * as path from 'node:path';
 import { parseArgs } from 'node:util';
 import type { ProcessNode } from '../compat-tests/harness/node.ts';
 import { ManualScope, type Scope } from '../compat-tests/harness/scope.ts';
-import { AS_REDIS_8, startNode, startNodes, startRedis } from '../compat-tests/harness/start.ts';
+import { startNode, startNodes, startRedis } from '../compat-tests/harness/start.ts';
 import { KEPT_TESTS } from '../compat-tests/redis/kept-differences.ts';
 
 /** The units that are played. */
@@ -106,7 +106,7 @@ function read(output: string, unit: string, outcome: Outcome): void {
 
 async function startOurs(scope: Scope, { args }: { args: string[] }): Promise<ProcessNode> {
   const count = Number(flags.nodes);
-  if (count === 1) return startNode(scope, { mode: 'process', args, directives: { save: '', ...AS_REDIS_8 } });
+  if (count === 1) return startNode(scope, { mode: 'process', args, directives: { save: '' } });
   return (await startNodes(scope, { count, mode: 'process', args })).node(0);
 }
 

@@ -120,10 +120,10 @@ test('CLUSTER SLOTS, SHARDS, NODES and INFO agree, on every node', async () => {
     for (const line of lines) {
       const [id, address, flags, master, , , , link, ...ranges] = line.split(' ');
       assert.match(address, /^127\.0\.0\.1:\d+@\d+$/);
-      assert.match(flags, /^(myself,)?master$/);
-      assert.deepEqual([master, link], ['-', 'connected']);
+      const role = id === slots[0][2][2] ? ['master', '-'] : ['slave', slots[0][2][2]];
+      assert.deepEqual([flags.replace(/^myself,/, ''), master, link], [...role, 'connected']);
       const count = ranges.map((r) => r.split('-').map(Number)).reduce((n, [a, b]) => n + (b ?? a) - a + 1, 0);
-      assert.equal(count, owned.get(id));
+      assert.equal(count, owned.get(id) ?? 0);
     }
     const shards = (await redis.call('CLUSTER', 'SHARDS')) as [string, number[], string, string[][]][];
     const inShards = new Map<string, number>();
@@ -153,7 +153,7 @@ scaledTest('cluster clients send commands to the coordinators', async (t) => {
         await redis.set(`c${name}:${i}`, i);
         assert.equal(await redis.get(`c${name}:${i}`), String(i));
       }
-      assert.equal(redis.nodes('master').length, NODES);
+      assert.deepEqual([redis.nodes('master').length, redis.nodes().length], [1, NODES]);
     });
 });
 
@@ -240,7 +240,7 @@ async function assertReportedDead(ports: number[]): Promise<void> {
     const slots = (await redis.call('CLUSTER', 'SLOTS')) as SlotRow[];
     assert.ok(slots.every(([, , ...nodes]) => nodes.every(([, port]) => port !== dead)));
     const lines = ((await redis.call('CLUSTER', 'NODES')) as string).split('\n');
-    assert.match(lines.find((l) => l.includes(`:${dead}@`)) ?? '', / master,fail\?? /);
+    assert.match(lines.find((l) => l.includes(`:${dead}@`)) ?? '', / slave,fail\?? /);
   });
   const status = await askTool(ports[0], 'status');
   assert.deepEqual([status.ok, status.members, status.up], [false, NODES, NODES - 1]);

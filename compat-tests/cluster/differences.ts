@@ -8,7 +8,7 @@ import type { Scope } from '../harness/scope.ts';
 import { normalised } from '../harness/sequences/normalise.ts';
 import { printable } from '../harness/sequences/pretty.ts';
 import { drawCommand, normaliserFor } from '../harness/sequences/random-commands.ts';
-import { AS_REDIS_8, startNode } from '../harness/start.ts';
+import { startNode } from '../harness/start.ts';
 import { DEADLINE_MS, sleep } from '../harness/waiting.ts';
 
 /** The least number of commands in a run. */
@@ -34,7 +34,7 @@ export interface Run {
 
 /** Starts the server to compare with: the reference release of Redis if it is installed, and otherwise Gramme. */
 export function startSingle(scope: Scope): Promise<TestNode> {
-  return noReference ? startNode(scope, { directives: AS_REDIS_8 }) : startReference(scope);
+  return noReference ? startNode(scope) : startReference(scope);
 }
 
 function draw(random: Prng, without: ReadonlySet<string>): Buffer[] {

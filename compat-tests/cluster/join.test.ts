@@ -8,7 +8,7 @@ import assert from 'node:assert/strict';
 import { effort, laterTest, longTest, tiers } from '../../src/sim/effort.ts';
 import type { ProcessCluster } from '../harness/cluster.ts';
 import { Pipeline } from '../harness/pipeline.ts';
-import { AS_REDIS_8, startNodes } from '../harness/start.ts';
+import { startNodes } from '../harness/start.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
 import { ABOUT_ALL, differences, startSingle } from './differences.ts';
 
@@ -85,7 +85,7 @@ for (const { partitions, keys, restMs } of tiers(
 longTest(
   'pipelines get the replies of a single server while a node joins, at an old node and the new one',
   async (t) => {
-    const cluster = await startNodes(t, { count: 3, mode: 'process', directives: AS_REDIS_8 });
+    const cluster = await startNodes(t, { count: 3, mode: 'process' });
     const single = await startSingle(t);
     const meanwhile = async () => {
       await cluster.add();

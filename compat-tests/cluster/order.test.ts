@@ -8,13 +8,13 @@
 import assert from 'node:assert/strict';
 import { cases, longTest, scaledTest, seeds } from '../../src/sim/effort.ts';
 import { shared } from '../harness/scope.ts';
-import { AS_REDIS_8, sharedNodes } from '../harness/start.ts';
+import { sharedNodes } from '../harness/start.ts';
 import { sleep } from '../harness/waiting.ts';
 import { ABOUT_ALL, differences, startSingle } from './differences.ts';
 
 const WINDOWS = [2, 16, 100];
 
-const threeNodes = sharedNodes({ count: 3, directives: AS_REDIS_8 });
+const threeNodes = sharedNodes({ count: 3 });
 const singleServer = shared(startSingle);
 
 for (const window of new Set(cases([16], WINDOWS))) {

@@ -27,7 +27,7 @@ test('a node that is cut off takes plain writes, and refuses those that ask for 
   await cluster.settled();
   assert.equal(await lonely.call('SET', 'plain', 'v'), 'OK');
   assert.equal(await lonely.call('GET', 'plain'), 'v');
-  await assert.rejects(lonely.call('DSET', 'asked', 'v', 'W', '2'), /NOREPLICAS_INDOUBT .*may still show up/);
+  await assert.rejects(lonely.call('DSET', 'asked', 'v', 'W', '2'), /INDOUBT .*may still show up/);
   await assert.rejects(lonely.call('DGET', 'plain', 'R', '2'), /NOREPLICAS/);
   await lonely.call('CONFIG', 'SET', 'write-min-nodes', '2');
   await assert.rejects(lonely.call('SET', 'plain', 'w'), /NOREPLICAS/);

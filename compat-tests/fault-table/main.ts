@@ -36,7 +36,7 @@ interface Setup {
 }
 const SETUPS: Setup[] = [
   { directives: { 'linearizable-keys': ['group', 'linearizable:'] }, profiles: ['cache', 'linearizable'] },
-  { directives: { appendfsync: 'always', 'write-min-nodes': 2, 'in-doubt-code': 'INDOUBT' }, profiles: ['durable'] },
+  { directives: { appendfsync: 'always', 'write-min-nodes': 2, 'read-min-nodes': 2 }, profiles: ['durable'] },
 ];
 const PROFILES = SETUPS.flatMap(({ profiles }) => profiles);
 /** A fault lasts between these, and the next comes so long after its end, in ms. */

@@ -33,9 +33,6 @@ import { atEnd, ManualScope, type Scope, shared } from './scope.ts';
 /** Node.js and the server under test. `GRAMME_SERVER` can name another build. */
 export const GRAMME = [process.execPath, ...NODE_FLAGS, resolve(process.env['GRAMME_SERVER'] ?? SERVER)];
 
-/** For a server whose replies are compared with those of Redis 8. */
-export const AS_REDIS_8: Directives = { 'shortest-doubles': true };
-
 /** Each partition costs time at every start, and when it moves. */
 const FEW_PARTITIONS: Directives = IS_THRIFTY ? { 'cluster-partitions': 32 } : {};
 

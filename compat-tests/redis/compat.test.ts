@@ -14,7 +14,7 @@ import { compareRandom, RANDOM_FAMILY } from '../harness/sequences/random.ts';
 import { NOT_RECORDED, recordedReference } from '../harness/sequences/recorded.ts';
 import { describeAll } from '../harness/sequences/report.ts';
 import type { Family } from '../harness/sequences/sequence.ts';
-import { AS_REDIS_8, startNode } from '../harness/start.ts';
+import { startNode } from '../harness/start.ts';
 import { WITH_DEBUG } from './effects/observe.ts';
 import { effects, effectsOnRareKeys, FURTHER_EFFECTS } from './effects/trials.ts';
 import { FAMILIES } from './families/index.ts';
@@ -31,7 +31,7 @@ const LONGEST_MESSAGE = 20_000;
 
 const kept = new KeptList(KEPT_DIFFERENCES);
 /** Some sequences compare the settings with Redis's, so these servers have no log file. */
-const DIRECTIVES = { save: '', logfile: undefined, 'cluster-partitions': 4, ...AS_REDIS_8 };
+const DIRECTIVES = { save: '', logfile: undefined, 'cluster-partitions': 4 };
 const inMemory = shared((scope) => startNode(scope, { directives: DIRECTIVES }));
 const onDisk = shared((scope) =>
   startNode(scope, { directives: { ...DIRECTIVES, engine: 'sqlite', dir: temporaryDirectory(scope) } }),

@@ -10,7 +10,7 @@ import { compareRandom, RANDOM_FAMILY } from '../harness/sequences/random.ts';
 import { record, recordedReference } from '../harness/sequences/recorded.ts';
 import { describeAll, describeUnused, table } from '../harness/sequences/report.ts';
 import type { Family } from '../harness/sequences/sequence.ts';
-import { AS_REDIS_8, startNode } from '../harness/start.ts';
+import { startNode } from '../harness/start.ts';
 import { WITH_DEBUG } from './effects/observe.ts';
 import { effectsOnRareKeys } from './effects/trials.ts';
 import { FAMILIES } from './families/index.ts';
@@ -84,7 +84,7 @@ async function recordAll(chosen: Set<string>): Promise<number> {
 async function compareAll(chosen: Set<string>): Promise<number> {
   const target: Target =
     options.port === undefined
-      ? await startNode(scope, { mode: 'process', directives: { save: '', ...AS_REDIS_8, ...debugDirectives } })
+      ? await startNode(scope, { mode: 'process', directives: { save: '', ...debugDirectives } })
       : { host: options.host, port: Number(options.port), password: options.password, timeoutMs: FOREIGN_TIMEOUT_MS };
   const redis = noReference ? undefined : await startRedis(options.password);
   const reference = redis ? liveReference(redis) : recordedReference();

@@ -50,8 +50,8 @@ export function leadPort(cluster: ProcessCluster): Promise<number> {
   });
 }
 
-/** The clients use the lead under `one`, and all nodes under `auto`. */
-async function ratesOfCluster(coordinators: 'one' | 'auto'): Promise<number[]> {
+/** The clients use the lead under `one`, and all nodes under `each`. */
+async function ratesOfCluster(coordinators: 'one' | 'each'): Promise<number[]> {
   const cluster = await startProcesses(3, '--appendfsync', 'everysec', '--cluster-coordinators', coordinators);
   try {
     return await ratesAt(coordinators === 'one' ? [await leadPort(cluster)] : cluster.ports);
@@ -65,7 +65,7 @@ export async function speedTable(rounds: number): Promise<string> {
     { name: peerName(), measure: () => ratesOfServer(isInstalled(VALKEY) ? 'valkey' : 'redis') },
     { name: 'one node', measure: () => ratesOfServer('gramme') },
     { name: 'three, at the lead', measure: () => ratesOfCluster('one') },
-    { name: 'three, spread', measure: () => ratesOfCluster('auto') },
+    { name: 'three, spread', measure: () => ratesOfCluster('each') },
   ];
   const turns = systems.map((): number[][] => []);
   for (let round = 0; round < rounds; round++)

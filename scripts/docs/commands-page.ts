@@ -80,8 +80,7 @@ export function commandsPage(): string {
     paragraph(`This page lists the commands that Gramme has, and the ways in which they differ from those of Redis. Look
       here before you move an application, or when a reply surprises you.`),
     paragraph(`Gramme follows Redis 8.8, and \`INFO\` and \`HELLO\` report that version. The tests in \`compat-tests\`
-      compare its replies and errors byte for byte with those of a real Redis, on one node and on three. They run with
-      \`shortest-doubles yes\`; by default, [numbers](#numbers) are printed as in Redis 7.0.`),
+      compare its replies and errors byte for byte with those of a real Redis, on one node and on three.`),
     paragraph(`[JSON, Bloom filters](../JSON.md) and [search](../SEARCH.md) are not part of that comparison, and
       [JSON.md](../JSON.md#differences-from-redis) and [SEARCH.md](../SEARCH.md#differences-from-redis) say what differs. Gramme lacks the arrays, vector sets, time series and other sketches of Redis 8.`),
     "## Redis's commands",

@@ -8,7 +8,7 @@ export type Topics = Readonly<Record<string, readonly string[]>>;
 /** Differences that apply to any node. */
 export const DIFFERENCES: Topics = {
   Numbers: [
-    'Scores, coordinates and numbers that leave a script have 17 digits, as in Redis 7.0. With `shortest-doubles yes`, they have the fewest digits that give the same double. Even then, Redis 8 occasionally prints another last digit, or one more.',
+    'Scores, coordinates and numbers that leave a script have the fewest digits that give the same double. Redis 8 occasionally prints another last digit, or one more. With `shortest-doubles no`, they have 17 digits, as in Redis 7.0.',
     'Distances that `STOREDIST` stores have up to 17 digits. The last two may differ from those of Redis, because Gramme uses the sine function of V8.',
     '`INCRBYFLOAT` calculates with a 64-bit mantissa, as Redis does on x86. Redis on other processors prints other digits.',
   ],
@@ -70,8 +70,8 @@ export const CORNERS: Topics = {
     'The replies of `TOUCH`, `SETEX`, `PSETEX`, `RESTORE`, `DSET`, `DDEL`, `MSET` and a plain `SET` are not corrected when a replica turns out to have seen a later write.',
   ],
   'Commands on several keys': [
-    '`DEL`, `UNLINK`, `TOUCH`, `MGET` and `EXISTS` run in parts when their keys have several coordinators. One part may fail, and a reader may see one key deleted and another not yet.',
-    'Other commands on several keys, transactions and scripts run on one node, which acquires leases on the keys of other coordinators. That costs one or two more round trips.',
+    'Commands on several keys, transactions and scripts run on one node, which acquires leases on the keys of other coordinators. That costs one or two more round trips.',
+    "`DEL`, `UNLINK`, `TOUCH`, `MGET`, `MSET` and `EXISTS` run in parts if their keys lie on both sides of a [group](../GROUPS.md)'s border. All but `MSET` also do so if they have several coordinators and [very many or very large keys](LIMITS.md#clusters-and-sites). One part may fail, and a reader may see one key changed and another not yet.",
     'Commands on a leased key wait. If the lease holder is paused, they wait for up to three seconds.',
     'When two commands need the same leases, the older one goes first. A command that has to give way again and again gets `TRYAGAIN`.',
     'Of several `MSETNX` on the same keys, the first wins. While nodes fail, at most one wins on each side of a network partition.',
@@ -81,7 +81,7 @@ export const CORNERS: Topics = {
     '`SWAPDB` is refused.',
   ],
   Reads: [
-    'With more nodes than replicas (N), a replica that answers a read does not know that a key is leased. For one network delay after `RENAME a b`, a client may therefore read `b` and then still find `a`. This cannot happen to writes, to `DGET`, or to reads that begin after `RENAME` has replied. Of the commands that name both keys, only those that run in parts, such as `MGET` and `EXISTS`, may find both or neither.',
+    'With more nodes than replicas (N), a replica that answers a read does not know that a key is leased. For one network delay after `RENAME a b`, a client may therefore read `b` and then still find `a`. This cannot happen to writes, to `DGET`, or to reads that begin after `RENAME` has replied. Nor can it happen to a command that names both keys, such as `MGET`.',
     'While the ring changes, a former replica may not know of the new replicas yet. For one network delay its reads may miss writes. Its own writes go to both the old and the new replicas.',
     'If a node answers a read in a pipeline and fails just before a later write of that pipeline, the read keeps its answer, although no other replica has confirmed it. The read gets `TRYAGAIN` instead if the outcome of a write in the pipeline is unknown.',
   ],

@@ -2,6 +2,7 @@
  * Generates docs/reference/ERRORS.md. Each entry pairs errors of the server with their effect and with advice.
  * `compat-tests/server/docs.test.ts` fails if an error that Redis lacks has no entry.
  */
+import { forClients } from '../../src/base/error-codes.ts';
 import * as errors from '../../src/base/errors.ts';
 import { list, pageOf, paragraph } from './markdown.ts';
 
@@ -53,8 +54,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'Only some keys were reached',
       quotes: [errors.PARTLY_RUN],
       effect: UNKNOWN,
-      advice: `A command such as \`DEL\` runs in parts when its keys have several coordinators or cross a group's
-        border, and one part has failed. It may have taken effect for only some of its keys. Repeat the command if that is safe. \`FT.DROPINDEX\` with \`DD\` gives this code, or \`ERR\`, if it fails after it has
+      advice: `A command such as \`DEL\` runs in parts when its keys cross a group's
+        border or are [too large to lease](LIMITS.md#clusters-and-sites), and one part has failed. It may have taken effect for only some of its keys. Repeat the command if that is safe. \`FT.DROPINDEX\` with \`DD\` gives this code, or \`ERR\`, if it fails after it has
         deleted some keys.`,
     },
     {
@@ -198,8 +199,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'The node has not joined yet',
       quotes: [errors.WAITING_TO_JOIN, errors.NO_MEMBER],
-      advice: `A node answers \`LOADING\` until it has found its cluster and has the layout of the ring. Its log says what it
-        is waiting for. From then on it forwards commands to the members, but refuses flushes and changes of functions with
+      advice: `A node answers \`LOADING\` until it has found its cluster and has the layout of the ring. A new cluster needs a
+        majority of its seeds. The node's log says what it is waiting for. From then on it forwards commands to the members, but refuses flushes and changes of functions with
         \`CLUSTERDOWN\` until it is a member itself. Without \`cluster-auto-join\`, run \`gramme plan\` and \`gramme commit\` to
         make it one.`,
     },
@@ -407,7 +408,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
   ],
 };
 
-const textOf = (quote: Quote) => (typeof quote === 'string' ? quote : quote.message.replace(`${SOME_MB}`, '<n>'));
+const textOf = (quote: Quote) =>
+  typeof quote === 'string' ? quote : forClients(quote.message).replace(`${SOME_MB}`, '<n>');
 
 function blocksOf({ title, quotes, effect = 'Nothing has changed.', advice, cases }: ErrorEntry): string[] {
   // Quotations wrap in a browser, where a block of code would hide the end of a long error.
@@ -422,8 +424,8 @@ export function errorsPage(): string {
       single command explain themselves.`),
     paragraph(`Two rules tell a client whether it may send a command again. After \`NOREPLICAS\`, \`TRYAGAIN\`, \`CLUSTERDOWN\`, \`LOADING\`, \`READONLY\` or
       \`MOVED\`, nothing has changed, and it is safe to send the command again. Some clients do that by themselves. After
-      \`NOREPLICAS_INDOUBT\` or a broken connection, the command [may have taken effect](#the-command-may-have-taken-effect).
-      [\`in-doubt-code\`](../CLIENTS.md#writes-that-may-have-run) changes that code to \`INDOUBT\`. \`INFO errorstats\` counts both under \`errorstat_NOREPLICAS\`. Do not repeat a write after any other error before you have read its entry.`),
+      \`INDOUBT\` or a broken connection, the command [may have taken effect](#the-command-may-have-taken-effect).
+      Do not repeat a write after any other error before you have read its entry.`),
     paragraph(`As in Redis, a script or transaction keeps its other writes when one of its commands fails with an error
       such as \`WRONGTYPE\`. An error on this page that says that nothing has changed
       [undoes the whole script or transaction](LIMITS.md#scripts-and-transactions) instead. In the texts, \`<...>\` marks a

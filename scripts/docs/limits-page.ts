@@ -11,6 +11,7 @@ import * as receipts from '../../src/cluster/consensus/receipt-table.ts';
 import * as groupRequests from '../../src/cluster/consensus/requests.ts';
 import * as voterDisks from '../../src/cluster/consensus/voter-disks.ts';
 import * as seeds from '../../src/cluster/discovery/seeds.ts';
+import * as leases from '../../src/cluster/leases/protocol.ts';
 import * as handoff from '../../src/cluster/repair/hinted-handoff.ts';
 import * as fences from '../../src/cluster/replication/fences.ts';
 import * as replyCache from '../../src/cluster/replication/reply-cache.ts';
@@ -54,6 +55,7 @@ import * as request from '../../src/search/query/request.ts';
 import * as retries from '../../src/server/forwarding/retry-policy.ts';
 import * as plan from '../../src/server/memory-plan.ts';
 import * as groupCommands from '../../src/server/routing/group-commands.ts';
+import * as scatter from '../../src/server/routing/scatter.ts';
 import * as openCursors from '../../src/services/keyspace/open-cursors.ts';
 import * as answers from '../../src/services/search/answers.ts';
 import * as cursors from '../../src/services/search/cursors.ts';
@@ -416,17 +418,22 @@ const clusters = () => [
     ["characters of a node's host, zone or address", count(layout.MAX_MEMBER_FIELD_CHARS), 'an error'],
     ["addresses of one seed's name", count(seeds.MAX_ADDRESSES), 'the others are not dialled'],
     ['a forwarded command, or its reply', size(base.MAX_MESSAGE_BYTES), 'an error'],
+    [
+      'a `DEL`, `UNLINK`, `MGET`, `EXISTS` or `TOUCH` over several coordinators',
+      `${count(scatter.MAX_LEASED_KEYS.usual)} keys, and ${size(leases.MAX_SMALL_LEASE_BYTES.usual)} to fetch from one node or disk`,
+      'it runs in parts',
+    ],
     ['hints for one unreachable node', count(handoff.MAX_HINTS.usual), 'it catches up by comparing its keys'],
     ['linked sites', count(siteList.MAX_SITES), 'the link is refused'],
     ['the wait for a coordinator', time(retries.COMMAND_TIMEOUT_MS), '`-CLUSTERDOWN`'],
-    ["the wait for a replica's fsync", time(unacked.FSYNC_TIMEOUT_MS), '`-NOREPLICAS_INDOUBT`'],
+    ["the wait for a replica's fsync", time(unacked.FSYNC_TIMEOUT_MS), '`-INDOUBT`'],
     [
       'the wait for a busy node',
       `${time(DEFAULTS.num('busy-reply-threshold') + base.SCRIPT_OVERRUN_MS + base.BUSY_MARGIN_MS)} by default; at most ${time(base.MAX_BUSY_MS)}`,
       'its peers fail over',
     ],
   ]),
-  paragraph(`A flush that a node has not confirmed within 2 s gets \`-NOREPLICAS_INDOUBT\`, but takes effect. A write above 128 KB,
+  paragraph(`A flush that a node has not confirmed within 2 s gets \`-INDOUBT\`, but takes effect. A write above 128 KB,
     or beyond 4 MB in flight on a link, reaches another site only when the sites compare their keys.`),
   paragraph(`A collection above a quarter of the key budget is repaired in parts, which takes long for millions of
     items. A replica whose copy is damaged needs it in one message, which a node refuses to send above three quarters

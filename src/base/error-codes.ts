@@ -53,7 +53,10 @@ export function afterSomeSteps(error: string): string {
   return error.replace(REPEATED, `${code} `).replace('; nothing was changed', '');
 }
 
-/** Returns the code under which `INFO errorstats` counts an error code. */
-export function countedCode(code: string): string {
-  return code === IN_DOUBT ? 'NOREPLICAS' : code;
+/**
+ * Returns an error as a client gets it. Sidekiq and Redisson repeat a command if `NOREPLICAS` stands anywhere in its
+ * error, so the code of a write in doubt must not contain that word.
+ */
+export function forClients(error: string): string {
+  return error.replaceAll(IN_DOUBT, 'INDOUBT');
 }

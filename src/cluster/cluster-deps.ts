@@ -12,11 +12,10 @@ import type { AddressOptions } from './discovery/own-address.ts';
 import type { Tick } from './events/cluster-events.ts';
 import type { ClusterPast, MembershipOptions } from './membership/membership-deps.ts';
 import type { RouteOptions } from './replication/routes.ts';
-import type { Coordinators } from './replication/single-coordinator.ts';
 
 export interface ClusterOptions extends MembershipOptions, RouteOptions, Secrets {
   /** Returns whether one node coordinates all keys, or each node its own share. */
-  coordinators: () => Coordinators;
+  wantsLead: () => boolean;
   /** Returns the delay between a key's expiry time and its removal while there are other members, in ms. */
   expireSettle: () => number;
   /** Returns how long the removal of an expired key waits for an unreachable member, in ms. */

@@ -42,7 +42,7 @@ export class Reactions {
       (peer) => laggingPeers.onLinkUp(peer),
       (peer) => cluster.takeover.onLinkUp(peer),
       (peer) => cluster.stopping.onLinkUp(peer),
-      (peer) => singleCoordinator.onLinkUp(peer),
+      (peer) => singleCoordinator.askForLead(peer),
       (peer) => this.welcomeBack(peer),
     );
     events.linkDown.add(
@@ -233,7 +233,7 @@ export class Reactions {
     if (startupGate.recovers(now)) this.rejoin();
     if (!startupGate.hasWaited(now)) return;
     // The clock vote has had its chance, so this node can begin to issue timestamps. It serves only after that.
-    if (!store.timestamping.hasBegun) store.timestamping.begin().catch(() => {});
+    if (!store.timestamping.hasBegun) store.timestamping.begin(!status.isSole).catch(() => {});
     else if (this.cluster.membership.regained.size > 0) {
       this.cluster.repair.fetchRegained();
       if (startupGate.checkOverdue(now)) events.refusing.emit(REFETCHING);

@@ -449,10 +449,10 @@ export const SECTIONS: Record<string, Row[]> = {
     ],
     [
       'cluster-founders',
-      '1',
+      '0',
       'start',
-      integer(1n, 4096n),
-      'Number of new nodes that it takes to found a cluster, counting this node and the seeds that it reaches. Set it to a majority of the seeds, so that a node that has lost its disk waits for its cluster, and does not serve alone.',
+      integer(0n, 4096n),
+      'Number of new nodes that it takes to found a cluster, counting this node and the seeds that it reaches. With 0 it takes a majority of the seeds and at least two nodes, unless this node has no seed but itself. A node that has lost its disk then waits for its cluster, and does not serve alone.',
     ],
     [
       'cluster-secret',
@@ -497,7 +497,7 @@ export const SECTIONS: Record<string, Row[]> = {
       'auto',
       'run',
       oneOf('auto', 'one', 'each'),
-      'Whether each node coordinates its share of the keys (each), or one node coordinates all keys (one). One coordinator is faster for commands on many keys and for pipelines of scripts, transactions or pushes, but requires that every node holds every key. With auto the cluster switches permanently to one coordinator when such commands keep waiting for three seconds, or when a pipeline of them would.',
+      'With one, a single node coordinates all keys while every node holds every key, so that all commands have one order, as in Redis. With each, every node coordinates its share, which spreads simple commands, and makes those on several keys slower. The value auto means one.',
     ],
     [
       'write-min-nodes',
@@ -562,14 +562,14 @@ export const SECTIONS: Record<string, Row[]> = {
       'no',
       'start',
       yesNo,
-      'With yes, the node presents itself as part of a Redis Cluster, for clients that send SCAN, KEYS, DBSIZE and PUBSUB to every node. Each node then reports only its own part. Every node serves every key with either value.',
+      'With yes, the node presents itself as part of a Redis Cluster. Cluster clients then send each command to its coordinator, and each node reports only its own part in SCAN, KEYS, DBSIZE and PUBSUB. With no, their slot map names one master, unless cluster-redirects is on. Every node serves every key with either value.',
     ],
     [
       'shortest-doubles',
-      'no',
+      'yes',
       'run',
       yesNo,
-      'With yes, scores, coordinates and numbers from scripts are printed as Redis 8 prints them: 0.1 instead of 0.10000000000000001.',
+      'With yes, scores, coordinates and numbers from scripts are printed as Redis 8 prints them, such as 0.1. With no, they have the 17 digits of Redis 7.0, such as 0.10000000000000001.',
     ],
     [
       'cluster-commands',
@@ -614,13 +614,6 @@ export const SECTIONS: Record<string, Row[]> = {
       'run',
       yesNo,
       'With yes, a node that loses a slot ends the sharded subscriptions of that slot, as Redis does. Use this only if your clients subscribe again.',
-    ],
-    [
-      'in-doubt-code',
-      'NOREPLICAS_INDOUBT',
-      'run',
-      oneOf('NOREPLICAS_INDOUBT', 'INDOUBT'),
-      "The code that this node's clients get for a write that may have run. Sidekiq and Redisson repeat such a write unless the code is INDOUBT.",
     ],
     [
       'cluster-announce-ip',

@@ -6,7 +6,7 @@ export const IN_DOUBT = 'INDOUBT';
 /** A lost connection has failed the command, which has changed nothing. */
 export const ABORTED = 'ABORTED';
 
-/** Matches the replies to a write that may have run, under either value of `in-doubt-code`. */
+/** Matches the replies to a write that may have run. A node of 0.10.0 may send the longer code. */
 const DOUBTFUL = /^((NOREPLICAS_)?INDOUBT |ERR the script or transaction may have written)/;
 const FIRST_WORD = /^[A-Z][A-Z\d_]*(?= |$)/;
 

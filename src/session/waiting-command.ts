@@ -50,6 +50,8 @@ export class WaitingCommand {
   hasAskedForTurn = false;
   /** The attempt that the command's next request for leases continues, or null if that request begins a new one. */
   leaseAttempt: LeaseAttempt | null = null;
+  /** True if a request for leases has found the keys too large, so that the command must run in parts. */
+  hasLargeKeys = false;
   /** The leases that the present run holds on the command's keys (`server/routing/multi-key-leases`), or null. */
   leases: LeaseRequest | null = null;
   /** Called when the command ends. It must not run a command itself. */

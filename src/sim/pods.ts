@@ -69,6 +69,13 @@ export class Pods {
     if (pod.server === null) throw new Error(this.cluster.problems.join('\n'));
   }
 
+  /** Starts a pod, and throws unless its start fails for the given reason. */
+  async expectRefusal(pod: Pod, reason: RegExp): Promise<void> {
+    await this.cluster.start(pod);
+    const [problem = 'it has started'] = this.cluster.problems.splice(0);
+    if (pod.server !== null || !reason.test(problem)) throw new Error(`${pod.name} is not refused: ${problem}`);
+  }
+
   async stop(pod: Pod): Promise<void> {
     await this.cluster.stop(pod);
     this.cluster.network.names.delete(pod.dnsName);

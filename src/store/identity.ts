@@ -82,6 +82,19 @@ export async function noteNewGroups(engine: Engine): Promise<void> {
   if (bytes !== null) await saveIdentity(engine, { ...parseMeta<Identity>('identity', bytes), hasNewGroups: true });
 }
 
+const isJustRestored = async (engine: Engine) => ((await engine.getMeta('restored'))?.length ?? 0) > 0;
+
+/**
+ * Reads the stored node id, before `openIdentity`. Resolves with null for new files, and for a restored backup that has
+ * had no seeds since, because such a copy can't return to the cluster of its original.
+ */
+export async function originalNodeId(engine: Engine): Promise<string | null> {
+  const bytes = await engine.getMeta('identity');
+  if (bytes === null || (await isJustRestored(engine))) return null;
+  const { nodeId, origins = [], seeds = '' } = parseMeta<Partial<Identity>>('identity', bytes);
+  return origins.length > 0 && seeds === '' ? null : nodeId!;
+}
+
 /**
  * Loads or creates the identity at startup, increments its session number, and saves it.
  * @param seeds the configured seeds as one string, or null for a node without peers
@@ -100,7 +113,7 @@ export async function openIdentity(
       : parseMeta('identity', bytes);
   const unknown = { founded: 0, era: 0, lifted: [], origins: [], since: 0, stamp: 0, seeds: '', ranAlone: false };
   const identity: Identity = { tokenCluster: saved.clusterId, ...unknown, ...saved };
-  const isMarked = ((await engine.getMeta('restored'))?.length ?? 0) > 0;
+  const isMarked = await isJustRestored(engine);
   // If `isRestoring` is set, an earlier start derived the new IDs and was interrupted before it cleared `restored`.
   if (isMarked && !saved.isRestoring) {
     // Other nodes may hold writes that the original node made after the backup. New writes must not reuse their dots.

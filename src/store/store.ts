@@ -170,7 +170,7 @@ export class Store {
     const { keys, journal } = this;
     const changeIdentity = (changes: Partial<Identity>) => this.changeIdentity(changes);
     this.timestamping = new Timestamping(
-      { engine, time: clock, keys, identity, changeIdentity, random, log },
+      { engine, time: clock, keys, identity, changeIdentity, random, log, timers },
       this.hlc,
       lease,
     );

@@ -6,14 +6,14 @@
 import { CLOCK_LEASE_MS, CLOCK_SPARE_MS, MAX_CLOCK_DRIFT_MS } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { ACTOR_BYTES } from '../causality/actors.ts';
-import { COUNTS_PER_MS, type HybridClock, hlcOfMs } from '../causality/clock.ts';
+import { COUNTS_PER_MS, type HybridClock, hlcOfMs, msOfHlc } from '../causality/clock.ts';
 import type { NodeTime } from '../causality/node-time.ts';
 import type { BasicPorts } from '../ports/clock.ts';
 import { type Engine, isDiskFull } from '../ports/engine.ts';
 import { actorOf, type Identity } from './identity.ts';
 import type { WritableKeyspace } from './write/writable-keyspace.ts';
 
-interface Deps extends Pick<BasicPorts, 'random' | 'log'> {
+interface Deps extends Pick<BasicPorts, 'random' | 'log' | 'timers'> {
   engine: Pick<Engine, 'setMeta'>;
   time: NodeTime;
   keys: Pick<WritableKeyspace, 'actor' | 'chainStart' | 'databases'>;
@@ -45,10 +45,12 @@ export class Timestamping {
    * Lets the node's wall clock advance the hybrid clock, which never goes back. A node with peers calls this only after
    * it has compared its time with theirs. Otherwise a clock that was a year ahead at one start would make the node's
    * writes win every conflict for a year.
+   * @param hasRivals True if other nodes may write the same keys, so that the order of timestamps decides conflicts.
    */
-  begin(): Promise<void> {
+  begin(hasRivals = false): Promise<void> {
     const begin = async () => {
       if (this.aheadMs > 0) await this.rewindTimestamps();
+      if (hasRivals) await this.waitOutLease();
       const timestamp = this.hlc.next();
       if (!breaks.hidesGaps) this.deps.keys.chainStart = timestamp;
       await this.renewLease();
@@ -58,6 +60,16 @@ export class Timestamping {
       this.hasBegun = true;
     });
     return this.beginning;
+  }
+
+  /**
+   * Waits until the time has passed the lease that a crash has left. Timestamps resume at the end of that lease, so a
+   * write before then would beat the later writes of other nodes, and would survive their flushes.
+   */
+  private async waitOutLease(): Promise<void> {
+    const { time, timers } = this.deps;
+    const ms = Math.min(CLOCK_LEASE_MS, msOfHlc(this.clockLease) - time.now());
+    if (ms > 0) await new Promise<void>((resolve) => timers.after(ms, resolve));
   }
 
   /** The lowest timestamp that is neither behind the node's time nor below any flush floor. */

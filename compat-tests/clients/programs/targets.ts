@@ -8,7 +8,7 @@ import { tiers } from '../../../src/sim/effort.ts';
 import type { TestNode } from '../../harness/node.ts';
 import { noRedis } from '../../harness/releases.ts';
 import { type Scope, shared } from '../../harness/scope.ts';
-import { AS_REDIS_8, startNode, startNodes, startRedis } from '../../harness/start.ts';
+import { startNode, startNodes, startRedis } from '../../harness/start.ts';
 
 export interface Target {
   host: string;
@@ -24,7 +24,7 @@ const STARTS: Record<string, (scope: Scope) => Promise<TestNode[]>> = {
   'five embedded nodes': async (scope) => (await startNodes(scope, { count: 5 })).nodes,
   'one of two sites': async (scope) => (await startNodes(scope, { count: 3, sites: ['a', 'b'] })).site('a'),
   'gramme-server': async (scope) => [
-    await startNode(scope, { mode: 'process', directives: { ...AS_REDIS_8, 'cluster-partitions': 32 } }),
+    await startNode(scope, { mode: 'process', directives: { 'cluster-partitions': 32 } }),
   ],
   'three nodes': async (scope) => (await startNodes(scope, { count: 3, mode: 'process' })).nodes,
   'redis-server': async (scope) => [await startRedis(scope, { directives: { hz: 100 } })],

@@ -2,7 +2,6 @@
  * Keeps track of the commands that the console itself sends, so that the page can show the nodes as they would be
  * without a console. The nodes cannot do this, because a forwarded command does not carry its client's name.
  */
-import { countedCode } from '../../base/error-codes.ts';
 
 /** The console remembers this many different commands, and this many sending times of each. */
 const MAX_COMMANDS = 20_000;
@@ -62,7 +61,7 @@ export class OwnWork {
       return await reply;
     } catch (error) {
       const { name, message } = error as Error;
-      const code = countedCode(message.split(' ', 1)[0]);
+      const [code] = message.split(' ', 1);
       if (name === 'ReplyError') this.errors.set(code, (this.errors.get(code) ?? 0) + 1);
       throw error;
     }

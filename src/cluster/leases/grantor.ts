@@ -16,7 +16,9 @@ import type { Peer } from '../bus/peers.ts';
 import { type Delta, deltaSince, isLong, wholeDelta } from '../replication/delta.ts';
 import { Claim } from './lock-table.ts';
 import {
+  ANY_SIZE,
   allowForManyKeys,
+  areTooLarge,
   DIFFERS,
   EQUAL,
   FLAG_BITS,
@@ -33,6 +35,7 @@ import {
   readEncodings,
   sendTo,
   setEncodings,
+  TOO_LARGE,
   waitForSync,
 } from './protocol.ts';
 
@@ -49,6 +52,7 @@ interface Grant {
   /** The holder's causal context of each key, which shows what the holder lacks. */
   readonly holderContexts: Context[];
   readonly pins: boolean;
+  readonly onlyIfSmall: boolean;
   readonly extraMs: number;
   /** When the lease expires, on the clock of `leaseTime`. It is infinite until the lease is granted. */
   until: number;
@@ -122,7 +126,8 @@ export class LeaseGrantor {
       this.recall(grant);
     };
     const claim = new Claim(name, places, granted, wounded);
-    const grant: Grant = { peer, number, claim, holderContexts, pins, extraMs, until: Number.POSITIVE_INFINITY };
+    const terms = { pins, extraMs, onlyIfSmall: (flags & ANY_SIZE) === 0 };
+    const grant: Grant = { peer, number, claim, holderContexts, ...terms, until: Number.POSITIVE_INFINITY };
     this.grants.set(grantId(peer, number), grant);
     allowForManyKeys(this.deps.store, grant);
     this.deps.locks.acquire(claim);
@@ -142,6 +147,7 @@ export class LeaseGrantor {
     const { store, isInSync, read, whenDecided, flush } = this.deps;
     const { keys } = store;
     const { claim, peer } = grant;
+    if (grant.onlyIfSmall && (await areTooLarge(store, this.keysToSend(grant)))) return this.recall(grant, TOO_LARGE);
     if (this.pendingDeliveries.size > 0) await Promise.all(this.pendingDeliveries.values());
     for (const place of claim.places) {
       const pendingWrites = whenDecided(place.slot);
@@ -188,6 +194,14 @@ export class LeaseGrantor {
     claim.isPinned = grant.pins;
     grant.until = leaseTime(this.deps) + (grant.pins ? PINNED_MS : GRANT_MS) + grant.extraMs;
     sendTo(this.deps, peer, LEASE_GRANTED, w);
+  }
+
+  /** Returns the keys that are not in memory, or of which the holder has another version. */
+  private keysToSend({ claim, holderContexts }: Grant): KeyPlace[] {
+    const { keys } = this.deps.store;
+    return claim.places.filter(
+      (place, i) => !keys.isKnown(place.db, place.key, place.slot) || !hasContext(keys, place, holderContexts[i]),
+    );
   }
 
   /** Returns what must be loaded of a key, if anything, to tell a holder with the context `seen` what it lacks. */
@@ -257,9 +271,9 @@ export class LeaseGrantor {
   }
 
   /** Ends a lease that the holder has not returned, and sends the holder RECALL. */
-  private recall(grant: Grant): void {
+  private recall(grant: Grant, reason?: number): void {
     this.endGrant(grant);
-    this.send(grant.peer, RECALL, grant.number);
+    this.send(grant.peer, RECALL, grant.number, reason);
   }
 
   /** Sends a message that has only the lease's number, and perhaps a status byte. */

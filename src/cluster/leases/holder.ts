@@ -18,13 +18,14 @@ import { applyAhead, type Delta, loadForMerge } from '../replication/delta.ts';
 import { type AcquireCallbacks, type LeasePlan, LeaseRequest } from './lease-request.ts';
 import { Claim } from './lock-table.ts';
 import {
+  ANY_SIZE,
   ASK_MS,
   allowForManyKeys,
+  areTooLarge,
   COMMIT_MS,
   DIFFERS,
   EQUAL,
   FLAG_BITS,
-  HAS_CONTEXTS,
   type LeaseStats,
   type LeasesDeps,
   leaseTime,
@@ -35,6 +36,7 @@ import {
   readEncodings,
   sendTo,
   setEncodings,
+  TOO_LARGE,
   waitForSync,
 } from './protocol.ts';
 
@@ -82,12 +84,16 @@ export class LeaseHolder {
     };
     // Load keys from disk first. The request needs their contexts, and a later load would keep the other keys locked.
     if (all.every(({ db, key, slot }) => keys.isResident(db, key, slot))) queueMicrotask(begin);
-    else this.load(plan, all).then(begin, (error) => this.fail(request, error));
+    else this.load(request, all).then(begin, (error) => this.fail(request, error));
   }
 
   /** Loads keys whole, except for oversized collections. The command itself loads the leaves that it needs of those. */
-  private async load(plan: LeasePlan, places: readonly KeyPlace[]): Promise<void> {
+  private async load(request: LeaseRequest, places: readonly KeyPlace[]): Promise<void> {
+    const { plan } = request;
     const { keys, keyCache } = this.deps.store;
+    const absent = places.filter(({ db, key, slot }) => !keys.isResident(db, key, slot));
+    request.isTooLarge = plan.onlyIfSmall === true && (await areTooLarge(this.deps.store, absent));
+    if (request.isTooLarge) return this.putBack(request);
     const check = plan.checkLoad?.(places.map(withoutLeaves));
     if (check) await check;
     const cold = places.filter(({ db, key, slot }) => !keys.isKnown(db, key, slot));
@@ -136,7 +142,7 @@ export class LeaseHolder {
     w.reset();
     w.u53(request.number);
     w.u53(request.age);
-    w.u8((pins ? PINS : 0) | HAS_CONTEXTS | (extraSeconds << FLAG_BITS));
+    w.u8((pins ? PINS : 0) | (request.plan.onlyIfSmall ? 0 : ANY_SIZE) | (extraSeconds << FLAG_BITS));
     for (const place of places) {
       const { db, key, slot } = place;
       w.u8(db.index);
@@ -196,7 +202,9 @@ export class LeaseHolder {
   onRecall(peer: Peer, r: ByteReader): void {
     const request = this.transactions.get(r.u53());
     if (request === undefined || !request.grantors.has(peer) || request.isOver) return;
-    request.isOverloaded = !r.done && r.u8() === OVERLOADED;
+    const reason = r.done ? null : r.u8();
+    request.isOverloaded = reason === OVERLOADED;
+    request.isTooLarge = reason === TOO_LARGE;
     if (request.isReady) request.grantors.delete(peer);
     else this.putBack(request);
   }

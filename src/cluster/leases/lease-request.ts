@@ -27,6 +27,11 @@ export interface LeasePlan {
    */
   readonly needsAllGrants?: boolean;
   /**
+   * True if the attempt is aborted rather than loading or sending large keys. A lease brings each key to its holder,
+   * which a command such as DEL can avoid by running in parts.
+   */
+  readonly onlyIfSmall?: boolean;
+  /**
    * Returns the keys that must now be read from R replicas before the command can run.
    * @param unleased the keys for which no lease was granted
    */
@@ -86,6 +91,8 @@ export class LeaseRequest {
   isOver = false;
   /** True if the attempt was aborted because a grantor has too many leases, or this node too many writes in flight. */
   isOverloaded = false;
+  /** True if the attempt was aborted because of `LeasePlan.onlyIfSmall`. */
+  isTooLarge = false;
   /**
    * The extra time that a transaction with many keys gets, here and at its grantors, in ms. It is a multiple of 1000.
    */

@@ -12,7 +12,9 @@
  * The encodings travel because the values alone do not show them.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
+import { wouldExceed } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -34,21 +36,25 @@ export const COMMIT_MS = 1500;
 /** How long a transaction waits for its leases to be granted, in ms. */
 export const ASK_MS = 1000;
 
+/** The most bytes that one node loads or sends for a command that can do without leases (`LeasePlan.onlyIfSmall`). */
+export const MAX_SMALL_LEASE_BYTES = tunable('small-lease-bytes', 8 * 1024 * 1024, 64);
+
 /** A transaction waits at most this share of its extra time for partitions to be in sync, and looks every few ms. */
 const SYNC_WAIT_SHARE = 1 / 10;
 const SYNC_LOOK_MS = 10;
 
 /** A flag of ASK_LEASE: the lease is pinned as soon as it is granted. */
 export const PINS = 1;
-/** A flag of ASK_LEASE: the request carries the holder's context of each key. This flag is always set. */
-export const HAS_CONTEXTS = 2;
+/** A flag of ASK_LEASE: the holder takes keys of any size. Without it, the grantor may respond with `TOO_LARGE`. */
+export const ANY_SIZE = 2;
 /** The number of flag bits in ASK_LEASE. The higher bits of the byte hold `LeaseRequest.extraMs`, in seconds. */
 export const FLAG_BITS = 2;
 /** The status byte of LEASE_GRANTED and PINNED. */
 export const GRANTED = 0;
 export const REFUSED = 1;
-/** The optional last byte of RECALL: the lease was not queued, because the grantor has too many leases. */
+/** The optional last byte of RECALL: the grantor has too many leases, or the keys exceed `MAX_SMALL_LEASE_BYTES`. */
 export const OVERLOADED = 1;
+export const TOO_LARGE = 2;
 /** What LEASE_GRANTED carries for a key: nothing, the key's whole state, or the events that the holder has missed. */
 export const EQUAL = 0;
 export const DIFFERS = 1;
@@ -102,6 +108,12 @@ export function sendTo(deps: LeasesDeps, peer: Peer, kind: number, w: ByteWriter
   const sent = peer.link?.send(kind, w.buf, 0, w.pos) ?? false;
   if (sent) deps.wake();
   return sent;
+}
+
+/** Resolves with true if the keys exceed `MAX_SMALL_LEASE_BYTES`. It reads no values from disk. */
+export async function areTooLarge(store: Store, places: readonly KeyPlace[]): Promise<boolean> {
+  if (MAX_SMALL_LEASE_BYTES.isExceededBy(store.keyCache.bytesOf(places))) return true;
+  return wouldExceed(store, places, MAX_SMALL_LEASE_BYTES.value);
 }
 
 /** Suspends unloading for the next step of a transaction with many keys, which needs all of them in memory. */

@@ -4,9 +4,9 @@
  *
  * A node without seeds founds a cluster of its own. A node with seeds sends a JOIN request to a member. If only *fresh*
  * nodes (nodes without a cluster) reach each other, the one with the lowest id founds the cluster, once all seeds have
- * been reached or a timeout has passed. The first seed may also found a cluster alone. If this results in several
- * clusters, they merge when they meet (`cluster-merge.ts`). A node that has lost its disk can't tell that its cluster
- * exists, so `cluster-founders` sets how many of its seeds it takes to found one.
+ * been reached or a timeout has passed. A node that has lost its disk can't tell that its cluster exists, so founding
+ * takes a majority of the seeds, or the number in `cluster-founders`. If that number is 1, the first seed may found a
+ * cluster alone. If several clusters result, they merge when they meet (`cluster-merge.ts`).
  *
  * This file also handles all links to *strangers*: nodes that are not in this node's cluster, or are in another era of
  * it (`cluster/bus/link-policy`). Such a link carries no keys, and JOIN is its only RPC.
@@ -104,7 +104,7 @@ export class Join {
     const { seeds, ownAddress } = this.deps;
     this.startedAt = this.deps.clock.monotonic();
     const isOwnSeed = seeds.list.every((seed) => seed === ownAddress.bus);
-    if (this.membership.ring.layout === null && isOwnSeed && this.options.founders === 1) this.foundCluster([]);
+    if (this.membership.ring.layout === null && isOwnSeed && this.options.founders <= 1) this.foundCluster([]);
   }
 
   stop(): void {
@@ -249,7 +249,12 @@ export class Join {
   private get hasFounders(): boolean {
     const { bus, seeds } = this.deps;
     const links = seeds.list.flatMap((seed) => seeds.addressesOf(seed)).flatMap((x) => bus.dialer.linkAt(x) ?? []);
-    return new Set(links.map(({ nodeId }) => nodeId)).size + 1 >= this.options.founders;
+    const nodes = new Set(links.map(({ nodeId }) => nodeId)).size + 1;
+    if (this.options.founders > 0) return nodes >= this.options.founders;
+    const reached = seeds.list.map((seed) => this.membership.addressBook.reachOf(seed));
+    // One name may stand for all nodes, so this node is its only seed only if no other address is behind that name.
+    if (nodes === 1) return reached.every((x) => x.isOwn && x.isComplete);
+    return 2 * reached.filter((x) => x.isOwn || x.isLinked).length > reached.length;
   }
 
   /** Returns one line for each unreachable seed, with the seed and the reason. */
@@ -269,7 +274,8 @@ export class Join {
     const { autoJoin, founders } = this.options;
     const why = 'no reachable node belongs to a cluster';
     if (!autoJoin) return `${why}: run gramme plan and gramme commit to create one`;
-    return this.hasFounders ? why : `${why}, and it takes ${founders} seeds to found one (cluster-founders)`;
+    const needed = founders > 0 ? `${founders} seeds` : 'a majority of the seeds and at least two nodes';
+    return this.hasFounders ? why : `${why}, and it takes ${needed} to found one (cluster-founders)`;
   }
 
   /** The evidence that a separate cluster exists which should be one with this cluster, or null if there is none. */

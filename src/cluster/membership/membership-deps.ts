@@ -22,7 +22,7 @@ export interface ClusterPast {
 
 export interface MembershipOptions {
   autoJoin: boolean;
-  /** The fewest nodes, of this node and its seeds, that may found a cluster without an operator. */
+  /** The fewest nodes, of this node and its seeds, that may found a cluster without an operator, or 0 for a majority. */
   founders: number;
   host: string;
   zone: string;

@@ -24,7 +24,7 @@ import { ReplicaReceiver } from './receiver.ts';
 import { Replicator } from './replicator.ts';
 import { ReplyCache } from './reply-cache.ts';
 import { type RouteOptions, Routes } from './routes.ts';
-import { type Coordinators, SingleCoordinator } from './single-coordinator.ts';
+import { SingleCoordinator } from './single-coordinator.ts';
 import { StateTransfer } from './state-transfer.ts';
 import { UncommittedWrites, type UndecidedWritesOf } from './uncommitted.ts';
 
@@ -38,7 +38,7 @@ interface Deps {
   clock: Clock;
   timers: Timers;
   log: Log;
-  options: RouteOptions & { coordinators: () => Coordinators; queueBytes: number };
+  options: RouteOptions & { wantsLead: () => boolean; queueBytes: number };
   readiness: Readiness;
   undecidedWritesOf: UndecidedWritesOf;
   /** Returns the other sites, which are opened after the cluster. */
@@ -71,13 +71,7 @@ export function buildReplication(deps: Deps) {
   const reads = new ReadCoordinator({ store, peers, ring, fetcher, stateTransfer, isLagging });
 
   const mustAgree = () => deps.otherSites().mayExist;
-  const singleCoordinator = new SingleCoordinator(
-    ring,
-    peers,
-    options.coordinators,
-    deps.onCoordinatorsChange,
-    mustAgree,
-  );
+  const singleCoordinator = new SingleCoordinator(ring, peers, options.wantsLead, deps.onCoordinatorsChange, mustAgree);
   const routeDeps = { ...deps, journal: store.journal, self };
   const routes = new Routes(routeDeps);
   const majority = new MajorityKeys(routes, routeDeps);

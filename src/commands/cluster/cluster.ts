@@ -1,9 +1,8 @@
 /**
- * Implements `CLUSTER`, which presents the ring as a Redis Cluster, so that cluster clients find each key's
- * coordinator.
+ * Implements `CLUSTER`, which presents the ring as a Redis Cluster, so that cluster clients work.
  *
  * `services/keyspace/slot-map` decides which node serves which slots, and `services/keyspace/endpoints` provides the
- * addresses for clients. In `CLUSTER NODES` every node is a master.
+ * addresses for clients. `CLUSTER NODES` shows every node as a master, unless the map has only one.
  *
  * Redis's commands that assign slots or promote replicas are refused, with an error that names Gramme's equivalent.
  */
@@ -21,6 +20,8 @@ import { usesMastersInTurn } from '../../services/failover/stackexchange.ts';
 import { hostAndPort, preferredHost } from '../../services/keyspace/endpoints.ts';
 import {
   addRange,
+  clientRanges,
+  hasOneMaster,
   masterRanges,
   rangesBeyondCut,
   type SlotRange,
@@ -87,9 +88,8 @@ function mapOfCandidates({ election }: Server, cluster: Cluster): readonly SlotR
   return masterRanges(cluster).filter(({ nodes: [id] }) => id === cluster.self || election!.sentinels.has(id));
 }
 
-function mapOf(server: Server, cluster: Cluster): readonly SlotRange[] {
-  if (server.referral?.reason === 'cut-off') return rangesBeyondCut(cluster);
-  return server.allKeys.scanOwners === null ? slotRanges(cluster) : masterRanges(cluster);
+function mapOf({ config, referral }: Server, cluster: Cluster): readonly SlotRange[] {
+  return referral?.reason === 'cut-off' ? rangesBeyondCut(cluster, config) : clientRanges(cluster, config);
 }
 
 // ---------------------------------------------------------------------- SLOTS, SHARDS, NODES
@@ -100,6 +100,15 @@ interface View {
   cluster: Cluster;
   asker: Connection;
   ranges: readonly SlotRange[];
+  /** The node of which all others are shown as replicas, or null if every node is shown as a master. */
+  onlyMaster: string | null;
+}
+
+function viewOf({ server, client }: Pick<CommandContext, 'server' | 'client'>, cluster: Cluster): View {
+  const view = { server, cluster, asker: client.connection, onlyMaster: null };
+  if (server.roles?.followsMaster(client)) return { ...view, ranges: mapOfCandidates(server, cluster) };
+  const ranges = mapOf(server, cluster);
+  return { ...view, ranges, onlyMaster: hasOneMaster(server.config) ? (ranges[0]?.nodes[0] ?? null) : null };
 }
 
 /**
@@ -114,15 +123,12 @@ async function started(cluster: Cluster): Promise<void> {
 function givingMap(reply: (out: ReplyWriter, view: View) => void): (c: CommandContext) => void {
   return (c) => {
     const cluster = enabled(c);
-    const { server } = c;
-    const asker = c.client.connection;
-    const { scanOwners } = server.allKeys;
-    const followsMaster = server.roles?.followsMaster(c.client) ?? false;
+    const { server, client } = c;
     const give = (out: ReplyWriter) => {
-      const ranges = followsMaster ? mapOfCandidates(server, cluster) : mapOf(server, cluster);
-      if (ranges.length > 0)
-        scanOwners?.give(hostAndPort(asker.remote).host, [...new Set(ranges.map((r) => r.nodes[0]))]);
-      reply(out, { server, cluster, asker, ranges });
+      const view = viewOf({ server, client }, cluster);
+      const masters = [...new Set(view.ranges.map((r) => r.nodes[0]))];
+      if (masters.length > 0) server.allKeys.scanOwners?.give(hostAndPort(view.asker.remote).host, masters);
+      reply(out, view);
     };
     if (cluster.readiness.isStarting && cluster.ring.layout !== null) c.defer(started(cluster).then(() => give));
     else give(c.out);
@@ -150,14 +156,16 @@ function slots(out: ReplyWriter, { server, cluster, asker, ranges }: View): void
 
 /**
  * Writes the reply of CLUSTER SHARDS. A shard consists of all slots with the same master and replicas. A node that
- * coordinates nothing is a shard by itself.
+ * coordinates nothing is a shard by itself, unless the map has only one master.
  */
-function shards(out: ReplyWriter, { server, cluster, asker, ranges }: View): void {
+function shards(out: ReplyWriter, { server, cluster, asker, ranges, onlyMaster }: View): void {
   const type = server.config.get('cluster-preferred-endpoint-type');
   const byNodes = [...groupBy(ranges, ({ nodes }) => nodes.join()).values()];
   const list = byNodes.map((own) => ({ nodes: own[0].nodes, pairs: own.flatMap(({ start, end }) => [start, end]) }));
   const masters = new Set(list.map((s) => s.nodes[0]));
-  for (const id of knownNodes(cluster)) if (!masters.has(id)) list.push({ nodes: [id], pairs: [] });
+  const others = knownNodes(cluster).filter((id) => !masters.has(id));
+  if (onlyMaster !== null) list[0].nodes = [onlyMaster, ...others];
+  else for (const id of others) list.push({ nodes: [id], pairs: [] });
   const describe = (id: string, i: number): Reply => {
     const place = server.endpoints.of(id, asker);
     return {
@@ -205,7 +213,8 @@ function nodeLine(view: View, id: string, master: string | null): string {
 }
 
 function nodes(out: ReplyWriter, view: View): void {
-  const lines = knownNodes(view.cluster).map((id) => `${nodeLine(view, id, null)}\n`);
+  const { cluster, onlyMaster } = view;
+  const lines = knownNodes(cluster).map((id) => `${nodeLine(view, id, id === onlyMaster ? null : onlyMaster)}\n`);
   out.verbatim(lines.join(''));
 }
 
@@ -220,8 +229,9 @@ function replicas(c: CommandContext): void {
   const cluster = enabled(c);
   const master = named(c, cluster, 2);
   const found = new Set<string>();
-  const view = { server: c.server, cluster, asker: c.client.connection, ranges: slotRanges(cluster) };
-  for (const r of view.ranges) if (r.nodes[0] === master) for (const id of r.nodes.slice(1)) found.add(id);
+  const view = viewOf(c, cluster);
+  const ranges = view.onlyMaster === null ? slotRanges(cluster) : view.ranges;
+  for (const r of ranges) if (r.nodes[0] === master) for (const id of r.nodes.slice(1)) found.add(id);
   arrayOf([...found].sort(), (id) => nodeLine(view, id, master))(c.out);
 }
 
@@ -462,21 +472,21 @@ const subcommands: CommandSpec[] = [
     name: 'myshardid',
     arity: 2,
     since: '7.2.0',
-    summary: "Gives this node's id: each node is the master of a shard.",
+    summary: "Gives this node's id, as the id of its shard.",
     handler: myid,
     ...UNTOLD,
   }),
   sub({
     ...OF_ALL_NODES,
     name: 'nodes',
-    summary: 'Lists the nodes, each with the slots that it coordinates now.',
+    summary: 'Lists the nodes, each with its role and its slots in the map.',
     handler: givingMap(nodes),
   }),
   sub({
     ...LISTS_REPLICAS,
     name: 'replicas',
     since: '5.0.0',
-    summary: 'Lists the other replicas of the slots that a node coordinates now.',
+    summary: 'Lists the replicas of the slots of which the map makes a node the master.',
   }),
   sub({
     name: 'saveconfig',
@@ -505,7 +515,7 @@ const subcommands: CommandSpec[] = [
     since: '8.2.0',
     complexity: 'O(N) where N is the number of keys in the slots',
     syntax: '<SLOTSRANGE start-slot:integer end-slot:integer | ORDERBY metric [LIMIT limit:integer] [ASC | DESC]>',
-    summary: 'Gives the keys, time and traffic of the slots that this node coordinates now.',
+    summary: 'Gives the keys, time and traffic of the slots of which the map makes this node the master.',
     tips: ['nondeterministic_output', 'request_policy:all_shards'],
     handler: (c) => slotStats(c, mapOf(c.server, enabled(c))),
   }),

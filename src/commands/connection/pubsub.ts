@@ -3,6 +3,7 @@
 import { RESERVED_CHANNEL } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
 import { awaitPeerBarrier } from '../../services/keyspace/peer-barrier.ts';
+import { clientRanges, hasOneMaster } from '../../services/keyspace/slot-map.ts';
 import { CHANNEL, type Kind, MOVING, PATTERN, PROGRAM_WRITES, SHARD } from '../../session/subscriptions.ts';
 import { informed, replyInformed } from '../core/barrier-replies.ts';
 import { type CommandContext, family } from '../core/command.ts';
@@ -69,9 +70,23 @@ const listChannels = (kind: Kind) => (c: CommandContext) => {
   });
 };
 
+/**
+ * Returns true if a cluster client takes this node for a replica of the only master in its map. Such a client adds up
+ * the subscribers of all nodes, and the master has already counted them all.
+ */
+function isCountedByMaster({ client, server }: CommandContext): boolean {
+  if (!client.readsReplicas || !hasOneMaster(server.config)) return false;
+  return clientRanges(server.routing!.cluster, server.config)[0]?.nodes[0] !== server.nodeId;
+}
+
 const countSubscribers = (kind: Kind) => (c: CommandContext) => {
   const { channels } = c.server;
   const names = c.argv.strings(2);
+  if (isCountedByMaster(c))
+    return replyValue(
+      c.out,
+      names.flatMap((name) => [name, 0]),
+    );
   const countNow = () => {
     const all = channels.subscriberCounts(kind, names);
     return names.flatMap((name, i) => [name, all[i]]);
@@ -95,7 +110,8 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
 
 function countPatterns(c: CommandContext): void {
   const { channels } = c.server;
-  replyInformed(c, (out) => out.int(channels.nameCount(PATTERN)));
+  if (isCountedByMaster(c)) c.out.int(0);
+  else replyInformed(c, (out) => out.int(channels.nameCount(PATTERN)));
 }
 
 const LISTENING = ['pubsub', 'noscript', 'loading', 'stale'] as const;

@@ -107,11 +107,11 @@ export class Command implements RuledCommand {
   readonly signal: boolean;
   /** True if any home replica of the keys may answer the command, after comparing its copy with other replicas. */
   readonly anyReplica: boolean;
-  /** How the replies are combined if the command is split across nodes, or null if it always runs on one node. */
+  /** How the replies are combined if the command is split by key, or null if it always runs on one node. */
   readonly parts: Joined | null;
   /**
-   * True if the command treats each key independently, like MGET and DEL. It is then split whenever its keys have
-   * several coordinators. False for `MSET`, which is atomic.
+   * True if the command treats each key independently, like MGET and DEL, so that it can run in parts if its keys are
+   * too large to lease. False for `MSET`, which is always atomic.
    */
   readonly isKeyByKey: boolean;
   /** True for an internal command, which clients cannot send. */

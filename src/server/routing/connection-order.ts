@@ -18,9 +18,9 @@
  * - Any command after a change of routes, or while an earlier command must be rerun or resent. Earlier and later
  *   commands on one key could then be at different nodes.
  *
- * `MSET` and the remaining scripts and transactions run concurrently with other commands (`runsBeside`) if their keys
- * have several coordinators. No single link orders them, so they wait for earlier commands that name one of their keys,
- * and later commands on these keys wait for them.
+ * `MSET`, `MGET`, `DEL` and the remaining scripts and transactions run concurrently with other commands (`runsBeside`)
+ * if their keys have several coordinators. No single link orders them, so they wait for earlier commands that name one
+ * of their keys, and later commands on these keys wait for them.
  *
  * A command that uses keys or publishes also waits until the other nodes know of its connection's subscriptions. A
  * program may subscribe and then ask for the message in one pipeline.
@@ -36,6 +36,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { QuorumBatch } from '../../cluster/quorum/quorum-batch.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
+import { hasLead } from '../../services/failover/preferred-node.ts';
 import { type Client, SEVERAL } from '../../session/client.ts';
 import { ANY_KEY, SIGNALS } from '../../session/transaction.ts';
 import type { Runner, Ticket } from '../execution/runner.ts';
@@ -48,7 +49,7 @@ type RunnerView = Pick<Runner, 'keys' | 'clock' | 'table' | 'suspend' | 'retry'>
  */
 const MAX_LISTED_KEYS = tunable('connection-listed-keys', 4096, 1);
 
-type ClusterView = Pick<Cluster, 'routes' | 'groups' | 'singleCoordinator'>;
+type ClusterView = Pick<Cluster, 'routes' | 'groups' | 'ring'>;
 
 export class ConnectionOrder {
   /** The number of commands that had to wait for earlier commands of their connection. */
@@ -87,8 +88,7 @@ export class ConnectionOrder {
       return false;
     }
     if (usesAnyKey(client, command)) underWay.hasScript = true;
-    if (underWay.keys !== null || (command.onlyKey === 0 && mayRunBeside(client, command)))
-      this.listKeys(client, command, argv);
+    if (underWay.keys !== null || this.beginsListing(client, command, argv)) this.listKeys(client, command, argv);
     else if (command.keyed) underWay.hasUnlisted = true;
     if (client.isMuted) underWay.hasMuted = true;
     return true;
@@ -105,17 +105,23 @@ export class ConnectionOrder {
     const signals =
       command.signal || (command.usesAnyKey && client.routing.reach >= SIGNALS && !breaks.overtakesWrites);
     const ahead = isInLine ? underWay.lane : signals ? underWay.writeLane : undefined;
-    if (ahead !== undefined && (lane === SEVERAL || lane !== ahead)) {
-      underWay.waitsForLane = true;
-      return true;
-    }
+    if (ahead !== undefined && (lane === SEVERAL || lane !== ahead)) return true;
     const runsBeside = lane === SEVERAL && mayRunBeside(client, command) && !underWay.hasUnlisted;
     if (underWay.hasBeside || runsBeside)
       for (const i of this.runner.table.keyPositions(command.spec, argv) ?? []) {
         const isBeside = underWay.keys?.get(hashOfKey(argv, i));
         if (isBeside === true || (runsBeside && isBeside === false)) return true;
       }
-    return lane === SEVERAL ? compares || !(command.isKeyByKey || runsBeside) : compares && lane !== null;
+    return lane === SEVERAL ? compares || !runsBeside : compares && lane !== null;
+  }
+
+  /**
+   * Returns true if the command, or a later one of its kind, may run beside others, so that the keys in flight must be
+   * listed. With a lead all ordinary keys have one lane, and the commands are spared that work.
+   */
+  private beginsListing(client: Client, command: Command, argv: Argv): boolean {
+    if (command.onlyKey > 0 || (command.isKeyByKey && argv.argc === 2)) return false;
+    return mayRunBeside(client, command) && !hasLead(this.cluster);
   }
 
   private listKeys(client: Client, command: Command, argv: Argv): void {
@@ -180,12 +186,6 @@ export class ConnectionOrder {
         this.waiting.push(ticket);
         continue;
       }
-      const { waitsForLane, hasBarrier, lane } = client.underWay;
-      const { singleCoordinator } = this.cluster;
-      if (!client.isTool) {
-        if (waitsForLane) singleCoordinator.noteWait(this.runner.clock.monotonic() - ticket.command.since);
-        if (waitsForLane || (hasBarrier && lane === SEVERAL)) singleCoordinator.notePause(client);
-      }
       this.runner.retry(ticket);
     }
   }
@@ -211,10 +211,11 @@ function usesAnyKey({ routing }: Client, command: Command): boolean {
 
 /**
  * Returns true if the command may run concurrently with its connection's commands on other keys. That is so for MSET,
- * and for scripts and transactions whose keys are all known. There are two exceptions: a client with `CLIENT TRACKING`
- * must get the invalidations for its own writes in order, and some transactions act on their connection.
+ * MGET, DEL and their like, and for scripts and transactions whose keys are all known. There are two exceptions: a
+ * client with `CLIENT TRACKING` must get the invalidations for its own writes in order, and some transactions act on
+ * their connection.
  */
 function mayRunBeside({ routing, tracking }: Client, command: Command): boolean {
-  const isWhole = command.usesAnyKey ? routing.reach !== ANY_KEY : command.parts === 'ok';
+  const isWhole = command.usesAnyKey ? routing.reach !== ANY_KEY : command.parts !== null;
   return isWhole && tracking === null && !routing.mustRunHere;
 }

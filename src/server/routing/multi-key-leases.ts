@@ -33,7 +33,7 @@ type RunnerView = Pick<
   'server' | 'keys' | 'store' | 'clock' | 'timers' | 'suspend' | 'retry' | 'failWaiting' | 'dbOf'
 >;
 
-type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'readiness' | 'peers' | 'replicator'>;
+type ClusterView = Pick<Cluster, 'locks' | 'leases' | 'readiness' | 'peers' | 'replicator'>;
 
 /** A command that loses its leases, or whose grantors fail, is retried for at most this many ms. */
 const LEASE_TIMEOUT_MS = 5000;
@@ -96,6 +96,7 @@ export class MultiKeyLeases {
    * accept or reject its writes as usual. A command that keeps its keys between runs locks this node's keys anyway.
    * @param read Makes a quorum read of the given keys for this command.
    * @param readAll True if all keys need a quorum read, even those that a grantor has supplied.
+   * @param onlyIfSmall True if the command is rather retried with `hasLargeKeys` than given leases on large keys.
    */
   beginAcquiring(
     client: Client,
@@ -106,6 +107,7 @@ export class MultiKeyLeases {
     routes: readonly Route[],
     read: (places: readonly KeyPlace[]) => Promise<unknown>,
     readAll: boolean,
+    onlyIfSmall: boolean,
   ): boolean {
     const { runner, cluster } = this;
     const own: KeyPlace[] = [];
@@ -142,6 +144,7 @@ export class MultiKeyLeases {
       },
       onPutBack: (request) => {
         delays.waited(delays.borrowing, since);
+        ticket.command.hasLargeKeys = request.isTooLarge;
         const isRefused = needsAllGrants && request.unleased.length > 0;
         if (isRefused || request.isOverloaded) this.retryAfterPause(ticket, attempt, request);
         else this.retryAcquiring(ticket, attempt, request);
@@ -152,7 +155,7 @@ export class MultiKeyLeases {
     if (isInternal(client)) client.askedAt = runner.clock.monotonic();
     const checkLoad = (places: readonly KeyPlace[]) =>
       checkScriptKeys(runner.store, command, places, runner.store.keyCache.loadLimit, 'load limit');
-    const plan = { own, grantedKeys, age: attempt.age, needsAllGrants, toRead, checkLoad, read };
+    const plan = { own, grantedKeys, age: attempt.age, needsAllGrants, onlyIfSmall, toRead, checkLoad, read };
     cluster.leases.holder.acquireKeys(plan, callbacks);
     return true;
   }
@@ -160,8 +163,7 @@ export class MultiKeyLeases {
   /** Runs a command that has acquired its leases. If the command can't run now, the leases are released. */
   private run(ticket: Ticket, attempt: LeaseAttempt, request: LeaseRequest): void {
     const { client, command } = ticket;
-    const { leases, singleCoordinator, replicator } = this.cluster;
-    if (!client.isTool) singleCoordinator.noteWait(this.now - attempt.began);
+    const { leases, replicator } = this.cluster;
     if (!leases.holder.mayRun(request)) {
       // This node has stalled, so the leases may have expired.
       leases.holder.giveBack(request);

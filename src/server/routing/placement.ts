@@ -10,8 +10,6 @@ export const OWN = 1;
  * Fact: the command must run on this node whoever coordinates, for example because it was forwarded here or is a rerun.
  */
 export const PINNED = 2;
-/** Fact: all keys of the command have the same coordinator. */
-export const TOGETHER = 4;
 /** Fact: this node is in sync with the partitions of all the keys, so it can't have missed a write to them. */
 export const IN_SYNC = 8;
 /** Fact: the command's keys have just been read from R replicas. */
@@ -24,9 +22,7 @@ export const DOUBTED = 64;
 export const TAKEN_ANYWHERE = 128;
 /** Fact: the command only reads, and this node may serve it as one of the replicas. */
 export const REPLICA = 256;
-/** Fact: the command can be split by key, as MGET and DEL can. */
-export const PARTS = 512;
-/** Fact: the command needs its keys atomically, other nodes coordinate some of them, and it holds no leases yet. */
+/** Fact: other nodes coordinate some of the command's keys, and it holds no leases yet. */
 export const LACKS_KEYS = 1024;
 
 /** Decision: run the command on this node now. */
@@ -37,18 +33,10 @@ export const READ_FIRST = 1;
 export const ACQUIRE = 2;
 /** Decision: serve the read from this node's copy, and compare that copy with other replicas before replying. */
 export const ANSWER_AS_REPLICA = 3;
-/** Decision: split the command by key, and send each part to its coordinator. */
-export const SPLIT = 4;
 /** Decision: forward the command to the coordinator of its keys. */
-export const FORWARD = 5;
+export const FORWARD = 4;
 
-export type Placement =
-  | typeof RUN
-  | typeof READ_FIRST
-  | typeof ACQUIRE
-  | typeof ANSWER_AS_REPLICA
-  | typeof SPLIT
-  | typeof FORWARD;
+export type Placement = typeof RUN | typeof READ_FIRST | typeof ACQUIRE | typeof ANSWER_AS_REPLICA | typeof FORWARD;
 
 export function placementOf(facts: number): Placement {
   if ((facts & (OWN | PINNED)) !== 0) {
@@ -59,13 +47,7 @@ export function placementOf(facts: number): Placement {
     if ((facts & (OWN | TAKEN_ANYWHERE)) === (OWN | TAKEN_ANYWHERE)) return RUN;
     return READ_FIRST;
   }
-  if ((facts & REPLICA) !== 0) return ANSWER_AS_REPLICA;
-  return (facts & (TOGETHER | PARTS)) === PARTS ? SPLIT : FORWARD;
-}
-
-/** Returns true if the command runs on this node, now or later, and is neither split nor forwarded. */
-export function isPlacedHere(where: Placement): boolean {
-  return where !== SPLIT && where !== FORWARD;
+  return (facts & REPLICA) !== 0 ? ANSWER_AS_REPLICA : FORWARD;
 }
 
 /** Returns true if this node runs the command in the coordinator's role, and has no leases left to acquire for it. */

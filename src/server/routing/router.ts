@@ -8,10 +8,11 @@
  *   copy is then compared with R - 1 other replicas.
  * - At the coordinator, to which it is forwarded (`server/forwarding/sender`). A placeholder keeps the reply's position
  *   in the client's output.
- * - Split by key among the coordinators, if it is a command such as MGET or DEL (`scatter`).
- * - At one node that acquires leases on all keys, if it needs keys of several coordinators atomically
+ * - At one node that acquires leases on all keys, if its keys have several coordinators
  *   (`multi-key-leases`). Other commands on a leased key wait until the lease is released.
  * - At the leader of a replicated log, if its keys belong to a key group (`group-commands`).
+ * - In parts, if it is a command such as MGET or DEL whose keys cross a group's border, or are too many or too
+ *   large to lease (`scatter`).
  *
  * A connection's commands keep their order wherever they run (`connection-order`). `serving-gate` holds commands back
  * while this node can't serve, and `command-quorums` makes the reads from R replicas.
@@ -21,7 +22,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
-import { NO_HOMES_TO_READ, NO_HOMES_TO_WRITE, REPLY_OVERTAKEN, wrongArity } from '../../base/errors.ts';
+import { NO_HOMES_TO_READ, NO_HOMES_TO_WRITE, OTHERS_SILENT, REPLY_OVERTAKEN, wrongArity } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -45,8 +46,8 @@ import type { ConnectionOrder } from './connection-order.ts';
 import type { GroupCommands } from './group-commands.ts';
 import type { MultiKeyLeases } from './multi-key-leases.ts';
 import * as placement from './placement.ts';
-import { isPlacedHere, placementOf, runsAsCoordinator } from './placement.ts';
-import { hasAllArguments, scatter } from './scatter.ts';
+import { placementOf, runsAsCoordinator } from './placement.ts';
+import { byCoordinator, byGroup, hasAllArguments, MAX_LEASED_KEYS, scatter } from './scatter.ts';
 import type { ServingGate } from './serving-gate.ts';
 import type { WaitForReplicas } from './wait-for-replicas.ts';
 
@@ -202,9 +203,9 @@ export class Router {
     assert(command.parts !== null, 'only a command that can be split by key may mix a key group with other keys');
     client.underWay.noteLane(SEVERAL, command.write);
     if (command.write) for (const slot of slots) this.noteWrite(client, command, runner.keys.partitionOf(slot));
-    if (!command.isKeyByKey && !client.routing.runsBeside) client.underWay.hasBarrier = true;
+    if (!client.routing.runsBeside) client.underWay.hasBarrier = true;
     if (!hasAllArguments(command, argv, positions)) return runner.refuseNow(client, wrongArity(command.fullName));
-    scatter(this.forwardSender, runner, client, command, argv, positions, routes);
+    scatter(this.forwardSender, runner, client, command, argv, positions, routes, byGroup);
     return 'forward';
   }
 
@@ -289,11 +290,11 @@ export class Router {
         return this.enterMany(client, command, argv, [i], hasQuorumRead);
       if (route.coordinator === null && this.waitForRelease(client, argv, partition)) return 'wait';
     }
-    let facts = this.clientFacts(client, hasQuorumRead) | placement.TOGETHER;
+    let facts = this.clientFacts(client, hasQuorumRead);
     facts |= this.keyFacts(client, slot, route, command.anyReplica && !isOwnRoute(route));
     if (!route.isHome && command.isTakenAnywhere(argv)) facts |= placement.TAKEN_ANYWHERE;
     const where = placementOf(facts);
-    const mayLackHomes = route.homesIfTooFew !== null && isPlacedHere(where);
+    const mayLackHomes = route.homesIfTooFew !== null && where !== placement.FORWARD;
     if (mayLackHomes && this.refuseBelowMinimum(client, command, route)) return 'refuse';
     if (runsAsCoordinator(where)) {
       if (!this.cluster.locks.isFree(slot) && this.waitIfGranted(client, command, argv, i)) return 'wait';
@@ -464,24 +465,26 @@ export class Router {
     }
     const first = routes[0];
     const isOwn = (ofAllKeys & placement.OWN) !== 0;
-    const isSplittable = command.isKeyByKey && positions.length > 1;
     const hasKeys = this.multiKeyLeases.hasKeys(client);
     client.underWay.noteLane(hasOneCoordinator ? first.coordinator : SEVERAL, command.write);
+    // The parts of a rerun could overtake the later commands that wait for it.
+    const maySplit = command.isKeyByKey && !hasOneCoordinator && !hasKeys && !isRerun(client);
+    if (maySplit && isTooLargeToLease(client, positions))
+      return this.runInParts(client, command, argv, positions, routes);
     let facts = this.clientFacts(client, hasQuorumRead) | ofAllKeys;
-    if (hasOneCoordinator) facts |= placement.TOGETHER;
-    if (isSplittable) facts |= placement.PARTS;
     // A command that keeps its keys between runs needs a lease even if this node coordinates them all.
-    if ((!isOwn || client.progress?.keepsKeys) && !isSplittable && !hasKeys) facts |= placement.LACKS_KEYS;
-    // A replica can't serve a read that needs an atomic view of keys with different coordinators.
-    if (!hasOneCoordinator && !isSplittable) facts &= ~placement.REPLICA;
+    if ((!isOwn || client.progress?.keepsKeys) && !hasKeys) facts |= placement.LACKS_KEYS;
+    // A replica's copies of keys with different coordinators need not be those of one moment.
+    if (!hasOneCoordinator) facts &= ~placement.REPLICA;
     let where = placementOf(facts);
-    if (isPlacedHere(where) && routes.some((route) => this.refuseBelowMinimum(client, command, route))) return 'refuse';
+    if (where !== placement.FORWARD && routes.some((route) => this.refuseBelowMinimum(client, command, route)))
+      return 'refuse';
     const writesHere = command.write && (runsAsCoordinator(where) || where === placement.ACQUIRE);
     if (writesHere && slots.some((slot) => this.waitForRelease(client, argv, keys.partitionOf(slot)))) return 'wait';
     if (where === placement.ACQUIRE) {
       const findsKeys = command.usesAnyKey || argv.extraKeys > 0;
       if (findsKeys && this.forwardReceiver.returnIfTooWide(client, positions.length)) return 'forward';
-      if (this.acquireLeases(client, command, argv, positions, slots, routes)) return 'wait';
+      if (this.acquireLeases(client, command, argv, positions, slots, routes, maySplit)) return 'wait';
       // No other node can grant a lease, so the command falls back to a quorum read of its keys.
       where = placementOf(facts & ~placement.LACKS_KEYS);
     }
@@ -497,13 +500,6 @@ export class Router {
         return 'wait';
       case placement.ANSWER_AS_REPLICA:
         return this.admitAsReplica(client, command);
-      case placement.SPLIT:
-        // A command with the wrong number of arguments is not split. It runs here, so that its handler reports the
-        // error.
-        if (!hasAllArguments(command, argv, positions)) return 'run';
-        assert(!isPinned(client), 'a command that must run on this node is never split among other nodes');
-        scatter(this.forwardSender, this.runner, client, command, argv, positions, routes);
-        return 'forward';
       default:
         // If the keys have several coordinators, one of them acquires leases on the other keys and writes to all
         // replicas. The connection's later commands wait for that, unless they are ordered key by key (`runsBeside`).
@@ -511,6 +507,21 @@ export class Router {
         this.forwardSender.send(client, command, argv, routes.find(isOwnRoute) ?? first);
         return 'forward';
     }
+  }
+
+  /** Runs a command in one part for each coordinator. Only its client's node does that, so that no part runs twice. */
+  private runInParts(
+    client: Client,
+    command: Command,
+    argv: Argv,
+    positions: readonly number[],
+    routes: Route[],
+  ): Outcome {
+    if (this.forwardReceiver.returnToOrigin(client)) return 'forward';
+    if (isForwarded(client)) return this.runner.refuseNow(client, OTHERS_SILENT);
+    if (!client.routing.runsBeside) client.underWay.hasBarrier = true;
+    scatter(this.forwardSender, this.runner, client, command, argv, positions, routes, byCoordinator);
+    return 'forward';
   }
 
   /** Suspends the command and returns true if one of its keys is leased to another command. */
@@ -542,6 +553,7 @@ export class Router {
     positions: readonly number[],
     slots: readonly number[],
     routes: readonly Route[],
+    onlyIfSmall: boolean,
   ): boolean {
     assert(!this.multiKeyLeases.hasKeys(client), 'a command that holds its leases does not acquire them again');
     const options = this.quorums.usualReadOptions();
@@ -551,7 +563,17 @@ export class Router {
       this.cluster.leases.prefixes.note(names, this.runner.keys.groups);
     }
     const { needsQuorumRead } = client.routing;
-    return this.multiKeyLeases.beginAcquiring(client, command, argv, positions, slots, routes, read, needsQuorumRead);
+    return this.multiKeyLeases.beginAcquiring(
+      client,
+      command,
+      argv,
+      positions,
+      slots,
+      routes,
+      read,
+      needsQuorumRead,
+      onlyIfSmall,
+    );
   }
 
   /** True if the running command is committed through the log of a key group. */
@@ -599,6 +621,14 @@ export class Router {
 /** Returns true if this node coordinates the route's partition. */
 function isOwnRoute(route: Route): boolean {
   return route.coordinator === null && !route.isUnreachable;
+}
+
+/**
+ * Returns true if a command has too many keys for leases, or if a request for leases has found them too large. Another
+ * node that finds that returns the command, which then has `mustRunHere`.
+ */
+function isTooLargeToLease({ routing, suspension }: Client, positions: readonly number[]): boolean {
+  return MAX_LEASED_KEYS.isExceededBy(positions.length) || routing.mustRunHere || !!suspension.command?.hasLargeKeys;
 }
 
 /** Returns true if the routes do not all send their conditional writes to the same replica set. */

@@ -1,14 +1,15 @@
 /**
- * Runs a multi-key command such as MGET or DEL by scatter-gather. The command is split by key, each coordinator
- * (possibly including this node) runs its part, and the replies are combined.
+ * Runs a command such as MGET or DEL by scatter-gather: it is split by key, and the replies of the parts are combined.
+ * `Router` does that only where no node can run the whole command, because its keys lie on both sides of a key group's
+ * border, or are too many or too large to lease.
  *
  * The parts are not atomic: each is an ordinary command that may fail alone. The client then gets the error of the
  * failed part. If that error would wrongly imply that nothing was changed, the client gets `PARTLY_RUN` instead.
- * `Router` never splits a command that must be atomic.
  */
 import { isRepeated } from '../../base/error-codes.ts';
 import { errorBytes, PARTLY_RUN } from '../../base/errors.ts';
 import { groupBy } from '../../base/lists.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -17,6 +18,14 @@ import type { Runner } from '../execution/runner.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
 
 type RunnerView = Pick<Runner, 'output' | 'placeholderForForwarded'>;
+
+/** A command such as DEL runs in parts if it would need leases and has more keys than this. */
+export const MAX_LEASED_KEYS = tunable('leased-keys', 10_000, 2);
+
+/** Puts the keys of each key group into one part, and all other keys into another. */
+export const byGroup = (route: Route) => (route.keyGroup === null ? null : route);
+/** Puts the keys of each coordinator into one part. Those without a reachable one must not delay the others. */
+export const byCoordinator = (route: Route) => (route.isUnreachable ? 'nobody' : route.coordinator);
 
 /** Returns the number of arguments for each key, including the key: 1 for MGET, and 2 for MSET. */
 const stepOf = (command: Command) => command.spec.keys![0].range!.step;
@@ -27,10 +36,11 @@ export function hasAllArguments(command: Command, argv: Argv, positions: readonl
 }
 
 /**
- * Splits a command and sends one part to each coordinator. A placeholder keeps the position of the reply in the
+ * Splits a command and sends each part to its coordinator. A placeholder keeps the position of the reply in the
  * client's output until all parts have answered.
  * @param positions The indexes of the arguments that are keys.
  * @param routes The route of each key, in the order of `positions`.
+ * @param partOf Returns the same value for the routes of all keys of one part.
  */
 export function scatter(
   forwardSender: ForwardSender,
@@ -40,22 +50,16 @@ export function scatter(
   argv: Argv,
   positions: readonly number[],
   routes: Route[],
+  partOf: (route: Route) => unknown,
 ): void {
   const { output } = runner;
   const how = command.parts;
   const placeholder = runner.placeholderForForwarded(client, command, argv);
   const step = stepOf(command);
   const name = argv.str(0);
-  // Keys without a reachable coordinator form a separate part, so that they do not delay the other parts.
-  const byNode = groupBy(routes.keys(), (k) => {
-    const r = routes[k];
-    // Each key group gets its own part. The remaining keys of an MSET stay in one part, so that they are set
-    // atomically.
-    if (r.keyGroup !== null) return r;
-    return !command.isKeyByKey ? 'here' : r.isUnreachable ? 'nobody' : (r.coordinator ?? 'here');
-  });
+  const byPart = groupBy(routes.keys(), (k) => partOf(routes[k]));
   const answers = new Array<Buffer>(positions.length);
-  let open = byNode.size;
+  let open = byPart.size;
   let error: Buffer | null = null;
   let refusals = 0;
   let sum = 0;
@@ -63,13 +67,13 @@ export function scatter(
   const finish = () => {
     if (--open > 0) return;
     output.queues.countQueued(client, -listBytes);
-    if (command.write && refusals > 0 && refusals < byNode.size) output.fill(placeholder, errorBytes(PARTLY_RUN));
+    if (command.write && refusals > 0 && refusals < byPart.size) output.fill(placeholder, errorBytes(PARTLY_RUN));
     else if (error !== null) output.fill(placeholder, error);
     else if (how === 'ok') output.fill(placeholder, Buffer.from('+OK\r\n'));
     else if (how === 'sum') output.fill(placeholder, Buffer.from(`:${sum}\r\n`));
     else output.fill(placeholder, Buffer.concat([Buffer.from(`*${answers.length}\r\n`), ...answers]));
   };
-  const parts = [...byNode.values()].map((list) => ({
+  const parts = [...byPart.values()].map((list) => ({
     list,
     argv: Argv.from([name, ...list.flatMap((k) => Array.from({ length: step }, (_, j) => argv.str(positions[k] + j)))]),
   }));

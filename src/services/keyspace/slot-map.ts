@@ -1,12 +1,17 @@
 /**
  * Builds the slot map that Redis Cluster clients receive.
  *
- * Redis has masters and replicas, whereas here every node coordinates some partitions and replicates others. So the map
- * names a slot's current coordinator as its master, and the other healthy home replicas as its replicas. The map is
- * this node's view, and changes as soon as a peer's health does. Clients with a stale map are still served, because
- * every node forwards commands. A node that is stopping is left out, unless no other node can coordinate its slots.
+ * Redis has masters and replicas, whereas here every node coordinates some partitions and replicates others. A client
+ * adds up what all masters of its map reply to `DBSIZE`, `KEYS` and `SCAN`. By default each node replies for the whole
+ * cluster, so the map names one master. With `cluster-enabled` or `cluster-redirects`, the map names a slot's current
+ * coordinator as its master.
+ *
+ * The map is this node's view, and changes as soon as a peer's health does. Clients with a stale map are still served,
+ * because every node forwards commands. A node that is stopping is left out, unless no other node can coordinate its
+ * slots.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Config } from '../../config/config.ts';
 import { SLOTS } from '../../ring/slots.ts';
 
 type ClusterView = Pick<Cluster, 'self' | 'peers' | 'ring' | 'routes' | 'stopping'>;
@@ -28,12 +33,15 @@ export function addRange(ranges: SlotRange[], start: number, end: number, nodes:
 
 const views = new WeakMap<ClusterView, { epoch: number; ranges: SlotRange[] }>();
 
-/** All slots that can be served. Neighbouring slots with the same nodes form one range. */
+/**
+ * Returns all slots that can be served, each with its coordinator and its other healthy home replicas. Neighbouring
+ * slots with the same nodes form one range.
+ */
 export function slotRanges(cluster: ClusterView): SlotRange[] {
   const epoch = cluster.peers.epoch + cluster.ring.epoch;
   const known = views.get(cluster);
   if (known !== undefined && known.epoch === epoch) return known.ranges;
-  const { ring, peers, self, stopping } = cluster;
+  const { ring, self } = cluster;
   const q = ring.partitions;
   const ranges: SlotRange[] = [];
   for (let p = 0; p < q; p++) {
@@ -41,7 +49,7 @@ export function slotRanges(cluster: ClusterView): SlotRange[] {
     if (route.isUnreachable) continue;
     const coordinator = route.coordinator?.id ?? self;
     // sorted, so that partitions of the same nodes form one range
-    const others = ring.homes(p).filter((id) => id !== coordinator && peers.isHealthy(id) && !stopping.has(id));
+    const others = ring.homes(p).filter((id) => id !== coordinator && isServing(cluster, id));
     addRange(ranges, (p * SLOTS) / q, ((p + 1) * SLOTS) / q - 1, [coordinator, ...others.sort()]);
   }
   views.set(cluster, { epoch, ranges });
@@ -62,6 +70,30 @@ function anchorsOf({ ring }: ClusterView): { id: string; slot: number }[] {
   return [...bySlot].map(([slot, id]) => ({ id, slot })).sort((a, b) => a.slot - b.slot);
 }
 
+const isServing = ({ peers, stopping }: ClusterView, id: string) => peers.isHealthy(id) && !stopping.has(id);
+
+/** Returns true if the slot map names a single master. */
+export function hasOneMaster(config: Config): boolean {
+  return !config.bool('cluster-enabled') && !config.bool('cluster-redirects');
+}
+
+/**
+ * Returns the map with a single master. That is the coordinator of the first slot, and so the lead if there is one. All
+ * other members are its replicas, so that a client knows whom to ask when the master fails.
+ */
+function rangesOfOneMaster(cluster: ClusterView): SlotRange[] {
+  const master = slotRanges(cluster)[0]?.nodes[0];
+  if (master === undefined) return [];
+  const others = cluster.ring.members.filter((id) => id !== master && isServing(cluster, id));
+  return [{ start: 0, end: SLOTS - 1, nodes: [master, ...others.sort()] }];
+}
+
+/** Returns the slot map that the directives ask for. */
+export function clientRanges(cluster: ClusterView, config: Config): SlotRange[] {
+  if (hasOneMaster(config)) return rangesOfOneMaster(cluster);
+  return config.bool('cluster-enabled') ? masterRanges(cluster) : slotRanges(cluster);
+}
+
 const masterViews = new WeakMap<SlotRange[], SlotRange[]>();
 
 /**
@@ -75,8 +107,7 @@ export function masterRanges(cluster: ClusterView): SlotRange[] {
   const served = slotRanges(cluster);
   const known = masterViews.get(served);
   if (known !== undefined) return known;
-  const isServing = (id: string) => cluster.peers.isHealthy(id) && !cluster.stopping.has(id);
-  const anchors = anchorsOf(cluster).filter(({ id }) => isServing(id));
+  const anchors = anchorsOf(cluster).filter(({ id }) => isServing(cluster, id));
   const ranges: SlotRange[] = [];
   for (const { start, end, nodes } of served) {
     let from = start;
@@ -100,11 +131,11 @@ export function masterBeyondCut({ ring, peers, stopping }: ClusterView, partitio
 }
 
 /** Returns the slot map with which a node that is cut off sends its clients away (`services/failover/referral`). */
-export function rangesBeyondCut(cluster: ClusterView): SlotRange[] {
+export function rangesBeyondCut(cluster: ClusterView, config: Config): SlotRange[] {
   const width = SLOTS / cluster.ring.partitions;
   const ranges: SlotRange[] = [];
   for (let p = 0; p < cluster.ring.partitions; p++) {
-    const master = masterBeyondCut(cluster, p) ?? cluster.self;
+    const master = masterBeyondCut(cluster, hasOneMaster(config) ? 0 : p) ?? cluster.self;
     addRange(ranges, p * width, (p + 1) * width - 1, [master]);
   }
   return ranges;

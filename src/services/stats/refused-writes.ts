@@ -5,11 +5,11 @@
  * client is connected to, so that it covers all of them. Errors in the command itself, such as `WRONGTYPE`, do not
  * count.
  */
-import { IN_DOUBT } from '../../base/errors.ts';
+import { forClients } from '../../base/error-codes.ts';
 
 /** The codes of which every error counts. */
 const CODES = [
-  ...['NOREPLICAS', IN_DOUBT, 'CLUSTERDOWN', 'TRYAGAIN', 'LOADING', 'BUSY', 'READONLY'],
+  ...['NOREPLICAS', 'INDOUBT', 'CLUSTERDOWN', 'TRYAGAIN', 'LOADING', 'BUSY', 'READONLY'],
   ...['MISCONF', 'IOERR', 'DATALOSS', 'OOM'],
 ];
 
@@ -25,7 +25,7 @@ export class RefusedWrites {
 
   /** Counts the error reply to a write, unless the command itself is at fault. */
   count(message: string): void {
-    const reason = message.replace(WRAPPING, '');
+    const reason = forClients(message).replace(WRAPPING, '');
     const [code] = reason.split(' ', 1);
     if (CODES.includes(code) || GENERIC.test(reason)) this.byCode.set(code, this.byCode.get(code)! + 1);
   }

@@ -6,7 +6,7 @@
  * counters are one object that the command table keeps: a call allocates nothing.
  */
 
-import { countedCode } from '../../base/error-codes.ts';
+import { forClients } from '../../base/error-codes.ts';
 import { loggedText } from '../../base/logged-text.ts';
 import type { Config } from '../../config/config.ts';
 import type { Clock } from '../../ports/clock.ts';
@@ -146,7 +146,7 @@ export class Stats {
     if (isWrite) this.refusedWrites.count(message);
     const end = message.indexOf(' ');
     // an error that a script has made may have no code
-    const code = end <= 0 || end >= 32 ? 'ERR' : countedCode(message.slice(message.charCodeAt(0) === 45 ? 1 : 0, end));
+    const code = end <= 0 || end >= 32 ? 'ERR' : forClients(message.slice(message.charCodeAt(0) === 45 ? 1 : 0, end));
     const n = this.errors.get(code);
     if (n === undefined && this.errors.size >= MAX_ERROR_CODES) return;
     this.errors.set(code, (n ?? 0) + 1);

@@ -11,7 +11,7 @@ export const TTL_STEP_MS = 10_000_000;
 /** The errors that a failure explains, and after which the command has changed nothing. */
 const REFUSED = /^(TRYAGAIN|CLUSTERDOWN|LOADING|MISCONF|NOREPLICAS(?! [RW] \d+ asks)) /;
 /** The errors after which the command may have changed something. */
-const IN_DOUBT = /^(NOREPLICAS_INDOUBT|ERR the script or transaction may have written)/;
+const IN_DOUBT = /^(INDOUBT|ERR the script or transaction may have written)/;
 /** The errors that other clients of a healthy cluster can cause, and after which the command has changed nothing. */
 const TURNED_AWAY = /^(BUSY |NOSCRIPT|OOM|ERR Function not found|ERR Script killed|ERR the script took too long)/;
 

@@ -52,7 +52,7 @@ export function runSessions(plan: SessionPlan, print?: (line: string) => void): 
 
 async function run(plan: SessionPlan, print?: (line: string) => void): Promise<Verdict[]> {
   const { seed, nodes, trouble, prefixes, coordinators } = plan;
-  const settings = [['in-doubt-code', 'INDOUBT']];
+  const settings: string[][] = [];
   if (prefixes.includes(GROUP)) settings.push(['linearizable-keys', 'g', GROUP]);
   if (nodes > 1) settings.push(['cluster-coordinators', coordinators]);
   if (nodes > 1 && prefixes.includes(ORDINARY)) settings.push(['write-min-nodes', '2'], ['read-min-nodes', '2']);

@@ -53,7 +53,7 @@ test('replies are ok; errors are sure, or leave doubt', async () => {
     '*2\r\n$1\r\nt\r\n*1\r\n$2\r\nv1\r\n',
     '-WRONGTYPE no\r\n',
     '-ERR value is not an integer\r\n',
-    '-NOREPLICAS_INDOUBT it may still surface\r\n',
+    '-INDOUBT it may still surface\r\n',
     '-TRYAGAIN\r\n',
     '-ERR internal error: x\r\n',
   ]);

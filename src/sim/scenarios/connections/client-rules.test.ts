@@ -4,7 +4,7 @@
  * subscriptions.
  */
 import assert from 'node:assert/strict';
-import { afterSomeSteps, besideWrites } from '../../../base/error-codes.ts';
+import { afterSomeSteps, besideWrites, forClients } from '../../../base/error-codes.ts';
 import * as errors from '../../../base/errors.ts';
 import { longTest, test } from '../../effort.ts';
 import { DURABLE, FailoverScene, REDIRECTING } from '../../scenes/failover-scene.ts';
@@ -13,24 +13,20 @@ import { DURABLE, FailoverScene, REDIRECTING } from '../../scenes/failover-scene
 const REPEATED =
   /^(MOVED|ASK|TRYAGAIN|LOADING|CLUSTERDOWN|MASTERDOWN|BUSY|WAIT|ERR max number)|NOREPLICAS|READONLY|UNBLOCKED/;
 
-test('no client repeats an error that may follow a write, under in-doubt-code INDOUBT', () => {
+test('no client repeats an error that may follow a write', () => {
   const texts = Object.values(errors).flatMap((error) => (error instanceof errors.ReplyError ? error.message : []));
   const inDoubt = texts.filter((text) => text.startsWith(errors.IN_DOUBT));
   const refusals = texts.filter((text) => /^(NOREPLICAS|TRYAGAIN|CLUSTERDOWN|LOADING|READONLY) /.test(text));
   assert.ok(inDoubt.length > 3 && refusals.length > 10);
   for (const text of [...inDoubt, ...refusals.map(besideWrites), ...refusals.map(afterSomeSteps)])
-    assert.doesNotMatch(text.replaceAll(errors.IN_DOUBT, 'INDOUBT'), REPEATED);
+    assert.doesNotMatch(forClients(text), REPEATED);
 });
 
-test("the client's own node chooses the code, on every path of a write", () => {
+test('a client gets the code INDOUBT, on every path of a write', () => {
   const s = new FailoverScene(3, DURABLE, { appendfsync: 'always' });
   return s.play(async () => {
     const keys = Array.from({ length: 12 }, (_, i) => `k${i}`);
-    for (const [at, code] of [
-      [s.machines[0], 'INDOUBT'],
-      [s.machines[1], 'NOREPLICAS_INDOUBT'],
-    ] as const) {
-      await s.call(s.machines[0], 'CONFIG', 'SET', 'in-doubt-code', 'INDOUBT');
+    for (const at of s.machines.slice(0, 2)) {
       for (const key of keys) await s.call(at, 'RPUSH', `list:${key}`, 1, 2);
       await s.time.sleep(3000);
       const others = s.machines.filter((machine) => machine !== at);
@@ -42,15 +38,15 @@ test("the client's own node chooses the code, on every path of a write", () => {
       ]);
       const replies = (await Promise.all(commands.map((words) => s.call(at, ...words)))).map(String);
       const codes = replies.filter((reply) => reply.includes('INDOUBT')).map((reply) => reply.split(' ')[0]);
-      assert.deepEqual(new Set(codes), new Set([`-${code}`]));
+      assert.deepEqual(new Set(codes), new Set(['-INDOUBT']));
       for (const machine of others) s.resume(machine);
       await s.heal();
     }
   });
 });
 
-test('the code is also chosen for a flush in the reply of EXEC, wherever the keys of the transaction are', () => {
-  const s = new FailoverScene(3, [['in-doubt-code', 'INDOUBT']]);
+test('a client also gets that code for a flush in the reply of EXEC, wherever the keys of the transaction are', () => {
+  const s = new FailoverScene(3);
   return s.play(async () => {
     const sessions = [];
     for (let i = 0; i < 12; i++) {

@@ -96,16 +96,13 @@ scaledTest(
     }),
 );
 
-longTest('pipelines that keep stopping between coordinators bring three nodes to one coordinator', async () => {
+longTest('by default no pipeline stops between the coordinators of three nodes', async () => {
   // a script that plainly uses only its keys does not stop a pipeline
   const script = (key: string) => [['EVAL', "return redis.call('INCR', ARGV[1])", '1', key, key]];
   for (const [name, make] of Object.entries({ script, push: OPERATIONS['push'] }))
     await play({ settings: [['cluster-coordinators', 'auto']] }, async (cluster) => {
-      const { time, machines } = cluster;
+      const { machines } = cluster;
       const hundred = () => upTo(100).flatMap((i) => make(`k${i}`));
-      assert.ok((await tripsOf(cluster, machines[0], hundred())) > 50, name);
-      for (const end = time.monotonic() + 5000; time.monotonic() < end; await time.sleep(300))
-        await tripsOf(cluster, machines[0], hundred());
       for (const machine of machines) {
         const trips = await tripsOf(cluster, machine, hundred());
         assert.ok(trips <= 2, `${name}: ${trips}`);

@@ -4,22 +4,23 @@
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { MAX_LEASED_KEYS } from '../../../server/routing/scatter.ts';
 import { GroupScene } from '../../scenes/group-scene.ts';
 import { ErrorReply } from '../../world/resp-reader.ts';
 
 const KEYS = Array.from({ length: 200 }, (_, i) => `key${i}`);
 const BESIDE_WRITES = /^-?ERR the script or transaction may have written, but one of its commands failed: [a-z]/;
 
-test('a write without enough copies is in doubt, a refused one is not, and errorstats counts both alike', () => {
+test('a write without enough copies is in doubt, a refused one is not, and errorstats counts each', () => {
   const scene = new GroupScene(3, { settings: [['write-min-nodes', '2']] });
   return scene.play(async () => {
     const [coordinator] = scene.homes('k');
     scene.isolate(coordinator);
-    assert.match(String(await scene.call(coordinator, 'INCR', 'k')), /^-NOREPLICAS_INDOUBT .* it may /);
+    assert.match(String(await scene.call(coordinator, 'INCR', 'k')), /^-INDOUBT .* it may /);
     await scene.time.sleep(1000);
     assert.match(String(await scene.call(coordinator, 'INCR', 'k')), /^-NOREPLICAS .* nothing was changed$/);
     const stats = String(await scene.call(coordinator, 'INFO', 'errorstats'));
-    assert.deepEqual(stats.match(/errorstat_.*/g), ['errorstat_NOREPLICAS:count=2']);
+    assert.deepEqual(stats.match(/errorstat_.*/g), ['errorstat_INDOUBT:count=1', 'errorstat_NOREPLICAS:count=1']);
   });
 });
 
@@ -56,7 +57,7 @@ test('a script or transaction passes on TRYAGAIN only if it has no effect', () =
 });
 
 for (const minimum of ['read-min-nodes', 'write-min-nodes'])
-  test(`a DEL of which one part is refused for ${minimum} is in doubt`, () => {
+  test(`a DEL of which one key lacks ${minimum} is refused whole, and is in doubt if it has run in parts`, () => {
     const scene = new GroupScene(5, { partitions: 64, settings: [[minimum, '2']] });
     return scene.play(async () => {
       const [node, ...others] = scene.machines;
@@ -67,7 +68,10 @@ for (const minimum of ['read-min-nodes', 'write-min-nodes'])
       assert.equal(await scene.call(node, 'MSET', refused, 1, served, 1), 'OK');
       for (const machine of lost) scene.kill(machine);
       await scene.time.sleep(20);
-      assert.match(String(await scene.call(node, 'DEL', served, refused)), /^-NOREPLICAS_INDOUBT some of the keys/);
+      assert.match(String(await scene.call(node, 'DEL', served, refused)), /^-NOREPLICAS /);
+      assert.equal(await scene.call(node, 'EXISTS', served), 1);
+      const many = [...Array(MAX_LEASED_KEYS.value).fill(served), refused];
+      assert.match(String(await scene.call(node, 'DEL', ...many)), /^-INDOUBT some of the keys/);
       assert.equal(await scene.call(node, 'EXISTS', served), 0);
     });
   });
@@ -82,7 +86,7 @@ test('FT.DROPINDEX DD is in doubt only once it has deleted a key', () => {
     scene.kill(lost);
     await scene.time.sleep(5000);
     const drop = async () => String(await scene.call(node, 'FT.DROPINDEX', 'ix', 'DD'));
-    assert.match(await drop(), /^-NOREPLICAS_INDOUBT [^;]*; the index stays, and some of its keys may be deleted$/);
+    assert.match(await drop(), /^-INDOUBT [^;]*; the index stays, and some of its keys may be deleted$/);
     assert.match(await drop(), /^-NOREPLICAS .*nothing was changed$/);
   });
 });
@@ -97,7 +101,8 @@ test('a part of a command that was not saved because the disk is full gets an er
     // The part runs when its key has been read from the replicas, in a tick that has no other output for the client.
     node.server!.routing!.cluster.repair.syncState.lose();
     node.disk.failing = 'SQLITE_FULL: database or disk is full';
-    assert.match(String(await scene.call(node, 'DEL', ...keys)), /^-NOREPLICAS_INDOUBT /);
+    const many = [...Array(MAX_LEASED_KEYS.value).fill(keys[1]), keys[0]];
+    assert.match(String(await scene.call(node, 'DEL', ...many)), /^-INDOUBT /);
     node.disk.failing = null;
   });
 });

@@ -32,7 +32,6 @@ class Stage extends SimCluster {
       ['cluster-coordinators', 'one'],
       ['linearizable-keys', 'all', '*'],
       ['databases', '2'],
-      ['in-doubt-code', 'INDOUBT'],
     ];
     super({ seed, nodes: 3, partitions: 4, appendfsync: 'always', settings });
     this.ports = new CircuitPorts(this.network, this.time, '10.4.0.1', seed);

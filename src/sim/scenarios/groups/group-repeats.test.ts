@@ -16,7 +16,7 @@ import type { SimClient } from '../../world/client.ts';
 import { FAST_DISK } from '../../world/disk.ts';
 import { planted } from '../../world/planted.ts';
 
-const MAY_HAVE_RUN = /^-NOREPLICAS_INDOUBT .* it may have run$/;
+const MAY_HAVE_RUN = /^-INDOUBT .* it may have run$/;
 /** A command reaches the coordinator and is decided within this time, in ms. */
 const DECIDE_MS = 30;
 const INCREMENT = 'INCR balance:n';

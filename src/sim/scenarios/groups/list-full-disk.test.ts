@@ -89,7 +89,7 @@ for (const full of cases([2], [1, 3]))
         const [, id] = /the member (\w+) is full/.exec(String(asked.server!.listChanges.status.obstacle))!;
         const named = s.machines.find(({ server }) => server!.nodeId.startsWith(id))!;
         // A member that is still stalled can't confirm the flush of another.
-        assert.match(String(await s.call(named, 'FLUSHALL')), left === 1 ? /^OK$/ : /^-NOREPLICAS_INDOUBT/);
+        assert.match(String(await s.call(named, 'FLUSHALL')), left === 1 ? /^OK$/ : /^-INDOUBT/);
         await s.time.sleep(3000);
       }
       await s.ended();

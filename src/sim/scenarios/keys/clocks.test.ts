@@ -215,25 +215,44 @@ for (const sizes of cases(
     });
   });
 
-longTest('a write of a node that has just crashed can win over a later write that has not seen it', () =>
-  withSessions(3, async (cluster, ask) => {
-    const [crashed, ...others] = cluster.machines;
-    const hosts = others.map(({ host }) => host);
-    cluster.network.partition([crashed.host], hosts);
-    cluster.kill(crashed);
-    await cluster.start(crashed);
-    await cluster.time.sleep(3000);
-    const aheadMs = timestampErrorOf(cluster, crashed);
-    assert.ok(aheadMs > 1000 && aheadMs <= CLOCK_LEASE_MS, `its timestamps are ${aheadMs} ms ahead`);
-    assert.equal(await ask(crashed, 'SET', 'k', 'earlier'), 'OK');
-    await cluster.time.sleep(500);
-    assert.equal(await ask(others[0], 'SET', 'k', 'later'), 'OK');
-    cluster.network.healAll();
-    assert.ok(await cluster.ready(60_000));
-    await cluster.time.sleep(LONG_MS);
-    for (const at of cluster.machines) {
-      assert.equal(await ask(at, 'GET', 'k'), 'earlier');
-      assert.deepEqual(((await ask(at, 'DGET', 'k')) as unknown[])[1], ['earlier', 'later']);
-    }
-  }),
-);
+for (const crashes of [1, 4])
+  (crashes === 1 ? test : longTest)(
+    `a write after ${crashes} crashes yields to a later write, and to a later flush`,
+    () =>
+      withSessions(3, async (cluster, ask) => {
+        const [crashed, ...others] = cluster.machines;
+        const hosts = others.map(({ host }) => host);
+        cluster.network.partition([crashed.host], hosts);
+        const crashAndWrite = async (key: string) => {
+          for (let i = 0; i < crashes; i++) {
+            cluster.kill(crashed);
+            await cluster.start(crashed);
+            const began = cluster.time.monotonic();
+            assert.equal(await ask(crashed, 'SET', key, 'earlier'), 'OK');
+            assert.ok(cluster.time.monotonic() - began < CLOCK_LEASE_MS + 100);
+          }
+          await cluster.time.sleep(5);
+        };
+        await crashAndWrite('flushed');
+        await ask(others[0], 'FLUSHDB');
+        await crashAndWrite('k');
+        assert.equal(await ask(others[0], 'SET', 'k', 'later'), 'OK');
+        cluster.network.healAll();
+        assert.ok(await cluster.ready(60_000));
+        await cluster.time.sleep(LONG_MS);
+        for (const at of cluster.machines) assert.deepEqual(await ask(at, 'MGET', 'k', 'flushed'), ['later', null]);
+      }),
+  );
+
+longTest('a member whose peers are down waits out its lease too, and a single server does not', async () => {
+  for (const nodes of [1, 3])
+    await withSessions(nodes, async (cluster, ask) => {
+      const [crashed] = cluster.machines;
+      for (const machine of cluster.machines) cluster.kill(machine);
+      const began = cluster.time.monotonic();
+      await cluster.start(crashed);
+      assert.equal(await ask(crashed, 'SET', 'k', 'v'), 'OK');
+      if (nodes === 1) assert.ok(cluster.time.monotonic() - began < CLOCK_LEASE_MS / 4);
+      else assert.ok(timestampErrorOf(cluster, crashed) <= 1);
+    });
+});

@@ -31,7 +31,7 @@ async function extendKeys(ask: Ask): Promise<void> {
 
 for (const isAloneFirst of [false, true])
   (!isAloneFirst ? test : longTest)(
-    `a member that ${isAloneFirst ? 'has run without its directives' : 'starts slowly'} deletes no key`,
+    `a member that ${isAloneFirst ? 'is started without its directives' : 'starts slowly'} deletes no key`,
     async () => {
       const world = new Pods(1);
       await world.play(async () => {
@@ -47,11 +47,7 @@ for (const isAloneFirst of [false, true])
         await world.sleep(2 * TTL_MS);
         if (isAloneFirst) {
           world.configure(away, null);
-          await world.start(away);
-          assert.match(away.server!.whyIncomplete ?? '', /removes no expired or cold keys/);
-          assert.equal(await world.ask(away, 'EXISTS', ...KEYS), 0);
-          await world.sleep(500);
-          await world.stop(away);
+          await world.expectRefusal(away, /belongs to a member of a cluster/);
           world.configure(away, 'g');
         }
         // each start takes other times

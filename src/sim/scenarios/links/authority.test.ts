@@ -239,15 +239,19 @@ longTest('what a member has flushed while it was cut off and taken out stays wit
   });
 });
 
-longTest('nor does what it has flushed while it ran without its directives count', async () => {
+longTest('nor does what it has flushed while an older release ran it without its directives count', async () => {
   const world = new Pods(5);
   await world.play(async () => {
     const { members, victim } = await begin(world);
     await world.stop(victim);
     world.configure(victim, null);
+    // Without its ring the node starts alone, as every member did up to 0.10.0.
+    const ring = victim.disk.values.get('ring')!;
+    victim.disk.values.delete('ring');
     await world.start(victim);
     for (const words of [['FLUSHALL'], ['FUNCTION', 'FLUSH']]) assert.equal(await world.ask(victim, ...words), 'OK');
     await world.stop(victim);
+    victim.disk.values.set('ring', ring);
     world.configure(victim, 'live');
     await world.start(victim);
     await world.whole(members);

@@ -261,10 +261,13 @@ test('errors that replace a reply, or refuse a command at once, are counted in I
   const s = new Busy({ settings: [['write-min-nodes', '3']] });
   await s.run('k', async ([first, away]) => {
     s.cluster.pause(away);
-    assert.match((await s.send(first, 'SET', 'k', 'v')).text, /^NOREPLICAS/);
+    assert.match((await s.send(first, 'SET', 'k', 'v')).text, /^INDOUBT /);
     await s.sleep(1000);
     assert.match((await s.send(first, 'SET', 'k', 'v')).text, /^NOREPLICAS .*nothing was changed/);
-    assert.match((await s.send(first, 'INFO', 'errorstats')).text, /errorstat_NOREPLICAS:count=2\b/);
+    assert.match(
+      (await s.send(first, 'INFO', 'errorstats')).text,
+      /errorstat_INDOUBT:count=1\s+errorstat_NOREPLICAS:count=1\b/,
+    );
     s.cluster.resume(away);
   });
 });

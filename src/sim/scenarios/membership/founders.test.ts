@@ -21,19 +21,13 @@ async function startWhole(world: Pods, pods: readonly Pod[]): Promise<void> {
 function loseDisks(size: number, lost: number, added: number): Promise<void> {
   const world = new Pods(size + added);
   const names = Array.from({ length: size }, (_, i) => `live-${i}.live`);
-  const directives = [
-    LOCKS,
-    ['cluster-seeds', ...names.map((name) => `${name}:16379`)],
-    ['cluster-founders', String(Math.floor(size / 2) + 1)],
-    ['cluster-n', String(size)],
-  ];
+  const directives = [LOCKS, ['cluster-seeds', ...names.map((name) => `${name}:16379`)], ['cluster-n', String(size)]];
   return world.play(async () => {
     const old = names.map((_, i) => world.pod('live', i, ...directives));
     await startWhole(world, old);
     for (const pod of old) await world.stop(pod);
     const empty = names.slice(0, lost).map((_, i) => world.pod('live', i, ...directives));
-    for (let i = size; i < size + added; i++)
-      empty.push(world.pod('live', i, ...directives, ['cluster-founders', String(size + added)]));
+    for (let i = size; i < size + added; i++) empty.push(world.pod('live', i, ...directives));
     for (const pod of empty) await world.start(pod);
     await world.sleep(LONG_MS);
     for (const pod of empty) assert.match(String(await world.ask(pod, 'SET', 'lock:a', 'second', 'NX')), /^-LOADING/);
@@ -50,6 +44,33 @@ longTest('nodes that are being added do not found a cluster with a seed that has
   loseDisks(3, 1, 2),
 );
 longTest('two nodes of five wait for their cluster after the loss of their disks', () => loseDisks(5, 2, 0));
+
+/** Each case has the seeds as numbers of pods, the pods that start, further directives, and whether a cluster results. */
+const FOUNDINGS: [what: string, seeds: (number | 'all')[], started: number[], more: string[][], founds: boolean][] = [
+  ['a node whose only seed is itself', [0], [0], [], true],
+  ['two of three seeds', [0, 1, 2], [1, 2], [], true],
+  ['one of two seeds', [0, 1], [0], [], false],
+  ['two of four seeds', [0, 1, 2, 3], [0, 1], [], false],
+  ['a node that misses its only seed', [0], [1], [], false],
+  ['one node behind a name for all', ['all'], [0], [], false],
+  ['two nodes behind a name for all', ['all'], [0, 1], [], true],
+  ['the first seed with cluster-founders 1', [0, 1, 2], [0], [['cluster-founders', '1']], true],
+  ['two seeds with cluster-founders 3', [0, 1, 2], [0, 1], [['cluster-founders', '3']], false],
+];
+
+for (const [what, seeds, started, more, founds] of FOUNDINGS)
+  longTest(`${what}: ${founds ? 'a' : 'no'} cluster is founded`, () => {
+    const world = new Pods(1);
+    return world.play(async () => {
+      const addresses = [0, 1, 2, 3].map(() => world.newAddress());
+      world.cluster.network.names.set('live-all.live', addresses.slice(0, 3));
+      const list = ['cluster-seeds', ...seeds.map((i) => `live-${i}.live:16379`)];
+      const pods = started.map((i) => world.pod('live', i, list, ...more));
+      for (const [k, pod] of pods.entries()) await world.start(pod, addresses[started[k]]);
+      await world.sleep(LONG_MS);
+      for (const pod of pods) assert.match(String(await world.ask(pod, 'SET', 'k', 'v')), founds ? /^OK/ : /^-LOADING/);
+    });
+  });
 
 for (const i of [0, 1, 2])
   longTest(`a node with the configuration of running member ${i} stays out, also while that member restarts`, () => {

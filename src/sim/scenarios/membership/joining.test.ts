@@ -35,7 +35,7 @@ const expulsions = (world: Pods) => world.said.filter((line) => line.includes('i
 
 story('nodes that have begun alone, flushed and taken writes become one cluster with all of them', async (world) => {
   const { network } = world.cluster;
-  const pods = [0, 1, 2].map((i) => world.pod('g', i, seeds('all.g')));
+  const pods = [0, 1, 2].map((i) => world.pod('g', i, seeds('all.g'), ['cluster-founders', '1']));
   const hosts = pods.map(() => world.newAddress());
   for (const [i, host] of hosts.entries()) network.partition([host], hosts.slice(0, i));
   network.names.set('all.g', hosts);

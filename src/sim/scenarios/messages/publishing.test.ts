@@ -148,7 +148,7 @@ test('a command whose messages are too large for its backup reply is in doubt wh
   return scene.play(async () => {
     const source = `redis.call('incr', KEYS[1]); redis.call('publish', 'c', string.rep('x', ${MAX_BACKUP_MESSAGE_BYTES}))`;
     const { replies, messages } = await loseCoordinator(scene, 'kill', (key) => [['EVAL', source, '1', key]]);
-    assert.match(replies[0], /^-NOREPLICAS_INDOUBT/);
+    assert.match(replies[0], /^-INDOUBT/);
     assert.deepEqual(messages, []);
   });
 });

@@ -21,7 +21,7 @@ test('a first write that is dropped leaves no object and no row', async () => {
     const outcomes = await Promise.all(
       FIRST_WRITES.map((words) => s.cluster.client().call(first.address, words, 8000)),
     );
-    for (const outcome of outcomes) assert.match(JSON.stringify(outcome), /NOREPLICAS_INDOUBT .*may have run/);
+    for (const outcome of outcomes) assert.match(JSON.stringify(outcome), /INDOUBT .*may have run/);
     // the frames go with their links
     await s.until('the links are gone', () => [...s.parts(first).bus.links()].length === 0, 60_000);
     const { store } = first.server!;

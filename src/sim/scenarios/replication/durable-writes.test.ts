@@ -8,7 +8,7 @@ import { Scene } from '../../scene.ts';
 import { FAST_DISK } from '../../world/disk.ts';
 
 const NOTHING_CHANGED = /^NOREPLICAS .*nothing was changed/;
-const MAY_SHOW_UP = /^NOREPLICAS_INDOUBT .*may still show up/;
+const MAY_SHOW_UP = /^INDOUBT .*may still show up/;
 
 /** Three nodes with a single partition, so that one node coordinates all keys. */
 class Replicas extends Scene {

@@ -23,7 +23,7 @@ for (const fault of cases(['paused'], ['dead']))
           const askedMs = time.monotonic();
           const outcome = await write(`more:${i}`, 3, timeoutMs);
           const tookMs = time.monotonic() - askedMs;
-          assert.match(outcome.kind === 'ok' ? 'a reply' : outcome.message, /^NOREPLICAS_INDOUBT /);
+          assert.match(outcome.kind === 'ok' ? 'a reply' : outcome.message, /^INDOUBT /);
           assert.ok(tookMs <= timeoutMs + MESSAGES_MS, `answered after ${tookMs.toFixed(0)} of ${timeoutMs} ms`);
         }
       for (let i = 0; i < WRITES; i++) assert.equal((await write(`fewer:${i}`, 2, 1000)).kind, 'ok');
