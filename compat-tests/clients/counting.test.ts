@@ -5,6 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { cases, scaledTest } from '../../src/sim/effort.ts';
+import { metricsPortOf } from '../harness/node.ts';
 import { startNodes } from '../harness/start.ts';
 import { allCount, MASTER_NAME, type Mode, withIoredis, withNodeRedis, withRedisPy } from './counting/counters.ts';
 import { needing, pythonWith } from './programs/interpreters.ts';
@@ -22,8 +23,11 @@ for (const mode of cases<Exclude<Mode, 'plain'>>([], ['sentinel', 'cluster']))
     `${mode} clients see no error in a stop, and write again after a cut and a kill`,
     needing('redis-py', pythonWith('redis'), async (python, t) => {
       const directives = { 'write-min-nodes': 2, ...DIRECTIVES[mode] };
-      const cluster = await startNodes(t, { count: 3, mode: 'process', directives });
-      const setup = { mode, ports: cluster.ports, isTuned: true };
+      // These nodes serve no metrics, so that port is free.
+      const portOf = mode === 'sentinel' ? metricsPortOf : (port: number) => port;
+      const directivesAt = (port: number) => (mode === 'sentinel' ? { 'sentinel-port': portOf(port) } : {});
+      const cluster = await startNodes(t, { count: 3, mode: 'process', directives, directivesAt });
+      const setup = { mode, ports: cluster.ports.map(portOf), isTuned: true };
       const tallies = [await withIoredis(t, setup), await withNodeRedis(t, setup), withRedisPy(t, [python], setup)];
       /** Returns the node that serves the most connections, which Sentinel clients have chosen. */
       const busiest = async () => {

@@ -24,8 +24,8 @@ test('only RedisInsight at the port for data sees a single server, and not under
     const { port } = await startNode(t, {
       directives: { ...ports, 'sentinel-master-name': 'main', 'cluster-enabled': isEnabled },
     });
-    assert.deepEqual(await kindsAt(port, 'redisinsight-common-1'), isEnabled ? ['sentinel', 'cluster'] : []);
-    assert.deepEqual(await kindsAt(port, 'my-redisinsight'), ['sentinel', 'cluster']);
+    assert.deepEqual(await kindsAt(port, 'redisinsight-common-1'), isEnabled ? ['cluster'] : []);
+    assert.deepEqual(await kindsAt(port, 'my-redisinsight'), ['cluster']);
     assert.deepEqual(await kindsAt(sentinel, 'redisinsight-common-1'), ['sentinel']);
   }
 });

@@ -1,33 +1,46 @@
 // @isolation shared
-// For programs that ask Sentinels for their master, every node answers and names itself. When it dies they use the next
-// one.
+// All Sentinel ports name one master to the programs that ask for it. When it dies, those programs use the next one.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Redis } from 'ioredis';
+import { metricsPortOf } from '../harness/node.ts';
 import { sharedNodes } from '../harness/start.ts';
-import { arrival } from '../harness/waiting.ts';
+import { arrival, eventually } from '../harness/waiting.ts';
 
 const NAME = 'mymaster';
 
-const three = sharedNodes({ count: 3, directives: { 'sentinel-master-name': NAME } });
+/** These nodes serve no metrics, so that port is free. */
+const sentinelPortOf = metricsPortOf;
 
-test('each node names itself as master, and the others as Sentinels', async () => {
+const three = sharedNodes({
+  count: 3,
+  mode: 'process',
+  directives: { 'sentinel-master-name': NAME },
+  directivesAt: (port) => ({ 'sentinel-port': sentinelPortOf(port) }),
+});
+
+test('each node names the same master, and the others as Sentinels', async (t) => {
   const cluster = await three();
-  for (const node of cluster.nodes) {
-    const address = ['127.0.0.1', String(node.port)];
-    assert.deepEqual(await node.call('SENTINEL', 'get-master-addr-by-name', NAME), address);
-    assert.equal(await node.call('SENTINEL', 'get-master-addr-by-name', 'another'), null);
-    const others = (await node.call('SENTINEL', 'sentinels', NAME)) as string[][];
-    const named = others.map((fields) => Number(fields[fields.indexOf('port') + 1]));
-    assert.deepEqual([node.port, ...named].sort(), cluster.ports.sort());
-    await assert.rejects(node.call('SENTINEL', 'master', 'another'), /No such master with that name/);
-  }
+  const ports = cluster.ports.map(sentinelPortOf);
+  const sentinels = ports.map((port) => new Redis({ port, enableReadyCheck: false }));
+  t.after(() => sentinels.map((sentinel) => sentinel.disconnect()));
+  await eventually(async () => {
+    const named = await Promise.all(sentinels.map((one) => one.call('SENTINEL', 'get-master-addr-by-name', NAME)));
+    assert.ok(cluster.ports.some((port) => named.every((address) => String(address) === `127.0.0.1,${port}`)));
+    for (const [i, sentinel] of sentinels.entries()) {
+      const others = (await sentinel.call('SENTINEL', 'sentinels', NAME)) as string[][];
+      const told = others.map((fields) => Number(fields[fields.indexOf('port') + 1]));
+      assert.deepEqual([ports[i], ...told].sort(), ports.toSorted());
+    }
+  });
+  assert.equal(await sentinels[0].call('SENTINEL', 'get-master-addr-by-name', 'another'), null);
+  await assert.rejects(sentinels[0].call('SENTINEL', 'master', 'another'), /No such master with that name/);
 });
 
 test('ioredis finds its master through Sentinels, and another one when it dies', async () => {
   const cluster = await three();
-  const sentinels = cluster.ports.map((port) => ({ host: '127.0.0.1', port }));
+  const sentinels = cluster.ports.map((port) => ({ host: '127.0.0.1', port: sentinelPortOf(port) }));
   const redis = new Redis({ sentinels, name: NAME, sentinelRetryStrategy: () => 50, maxRetriesPerRequest: null });
   redis.on('error', () => {});
   try {

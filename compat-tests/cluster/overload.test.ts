@@ -39,6 +39,5 @@ for (const each of EACH)
       const info = await m.info('dynamo');
       assert.ok(Number(info.get('inputs_held')) > 0, 'input has waited');
       await eventually(async () => assert.ok(Number((await m.info('dynamo')).get('commands_under_way')) < 10));
-      assert.equal(Number(info.get('commands_run_twice') ?? 0), 0);
     }
   });

@@ -1,7 +1,7 @@
 // @isolation shared
 /**
  * Nodes of the last release are upgraded one by one, and clients write at old and new ones. Afterwards all counts are
- * right. The test builds that release from the repository's history.
+ * right, also when the nodes have gone back. The test builds that release from the repository's history.
  */
 
 import assert from 'node:assert/strict';
@@ -23,8 +23,8 @@ import { GRAMME, startNode, startNodes } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
-/** The commit of 0.9.0. */
-const OLD = '2489a261';
+/** The commit of 0.10.0. */
+const OLD = 'f07d1d18';
 const KEYS = Array.from({ length: 60 }, (_, i) => `h${i}`);
 
 const hasHistory = spawnSync('git', ['cat-file', '-e', `${OLD}^{commit}`], { cwd: ROOT }).status === 0;
@@ -52,14 +52,14 @@ async function buildOldServer(t: TestContext): Promise<string> {
   return path.join(directory, 'bin/gramme-server');
 }
 
-/** Checks that messages cross between the releases in both directions. Only those between new nodes have an id. */
-async function checkMessages(nodes: readonly ProcessNode[], newCount: number): Promise<void> {
+/** Checks that messages cross between the releases in both directions, and have the same id at all nodes. */
+async function checkMessages(nodes: readonly ProcessNode[]): Promise<void> {
   const subscribers = await Promise.all(nodes.map(({ host, port }) => RawConnection.connect(host, port)));
   for (const subscriber of subscribers)
     for (const line of ['HELLO 3', 'CLIENT CAPA message-ids', 'SUBSCRIBE news']) await subscriber.send(line.split(' '));
   const script =
     "redis.call('SET', KEYS[1], 1) redis.call('DEL', KEYS[1]) return redis.call('PUBLISH', 'news', 'text')";
-  for (const [from, node] of nodes.entries())
+  for (const node of nodes)
     for (const words of [
       ['PUBLISH', 'news', 'text'],
       ...KEYS.slice(0, 6).map((key) => ['EVAL', script, '1', `published:${key}`]),
@@ -67,22 +67,21 @@ async function checkMessages(nodes: readonly ProcessNode[], newCount: number): P
       for (const { pushes } of subscribers) pushes.length = 0;
       assert.equal(await node.call(words[0], ...words.slice(1)), nodes.length);
       const ids = new Set<string>();
-      for (const [to, subscriber] of subscribers.entries()) {
+      for (const subscriber of subscribers) {
         const { pushes } = subscriber;
         await subscriber.until(() => pushes.some((push) => push.includes('text')));
         assert.equal(pushes.pop(), '>3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$4\r\ntext\r\n');
-        assert.equal(pushes.length, Number(from < newCount && to < newCount));
+        assert.equal(pushes.length, 1);
         for (const push of pushes) ids.add(push);
       }
-      assert.equal(ids.size, Number(from < newCount));
+      assert.equal(ids.size, 1);
     }
   await Promise.all(subscribers.map((subscriber) => subscriber.close()));
 }
 
-/** Checks that `DSET KEEPTTL` works or changes nothing, and that a client with a large id keeps its order. */
+/** Checks that `DSET KEEPTTL` works at both releases, and that a client with a large id keeps its order. */
 async function checkWrites(nodes: readonly ProcessNode[]): Promise<void> {
   assert.ok(Number(await nodes[0].call('CLIENT', 'ID')) > 2 ** 32);
-  const outcomes = new Set<string>();
   for (const node of nodes) {
     const client = await node.connect();
     for (const key of KEYS.slice(0, 20)) {
@@ -95,28 +94,30 @@ async function checkWrites(nodes: readonly ProcessNode[]): Promise<void> {
         .del(key)
         .exec();
       const [, [error], [, value], [, deadline]] = replies!;
-      assert.deepEqual(
-        [error?.message, value, deadline],
-        error ? ['ERR syntax error', 'old', 4e12] : [undefined, 'new', 4e12],
-      );
-      outcomes.add(String(value));
+      assert.deepEqual([error, value, deadline], [null, 'new', 4e12]);
     }
     client.disconnect();
   }
-  assert.equal(outcomes.size, 2);
 }
 
-longTest('nodes are upgraded one by one', { skip }, async (t) => {
+longTest('nodes are upgraded one by one, and go back', { skip }, async (t) => {
   const command = [process.execPath, ...NODE_FLAGS, await buildOldServer(t)];
   const cluster = await startNodes(t, { count: 3, mode: 'process', command, directives: { 'write-min-nodes': 2 } });
   const redis = await open(t, hostsOf(cluster.nodes));
-  const upgrade = async (node: ProcessNode) => {
+  const restartWith = async (program: readonly string[], node: ProcessNode) => {
     await succeeds('may-stop', '--timeout', String(DEADLINE_MS / 1000), ...node.at);
     assert.equal(await node.terminate(), 0);
-    node.launch = { ...node.launch, command: GRAMME };
+    node.launch = { ...node.launch, command: program };
     await node.restart();
     await cluster.settled();
   };
+  const upgrade = (node: ProcessNode) => restartWith(GRAMME, node);
+  const hasSession = () =>
+    eventually(async () => {
+      await redis.del('nothing');
+      const infos = await Promise.all(cluster.nodes.map((node) => node.info('clients')));
+      assert.deepEqual(infos.map((info) => info.get('sessions')).sort(), ['0', '0', '1']);
+    });
   const allCount = (keys: number) =>
     eventually(async () => assert.deepEqual(await cluster.callAll('DBSIZE'), [keys, keys, keys]));
   const allAggregate = async (steps: string, ...rows: (string | null)[][]) => {
@@ -126,7 +127,8 @@ longTest('nodes are upgraded one by one', { skip }, async (t) => {
   };
 
   await upgrade(cluster.node(0));
-  await checkMessages(cluster.nodes, 1);
+  await checkMessages(cluster.nodes);
+  await hasSession();
   await checkWrites(cluster.nodes);
   // `CLIENT GETNAME` makes a transaction run on its client's node, whichever node has made the key's version token.
   for (const node of cluster.nodes)
@@ -150,21 +152,23 @@ longTest('nodes are upgraded one by one', { skip }, async (t) => {
   }
   const kept = await load(2, 'return 2');
   await upgrade(cluster.node(1));
-  await checkMessages(cluster.nodes, 2);
-  await redis.del('nothing');
-  for (const node of cluster.nodes.slice(0, 2)) {
-    await assert.rejects(node.call('DYNAMO', 'SESSION'), /NOSESSION/);
-    assert.equal((await node.info('clients')).get('sessions'), '0');
-  }
+  await checkMessages(cluster.nodes);
+  await hasSession();
   await upgrade(cluster.node(2));
-  await eventually(async () => {
-    await redis.del('nothing');
-    const infos = await Promise.all(cluster.nodes.map((node) => node.info('clients')));
-    assert.deepEqual(infos.map((info) => info.get('sessions')).sort(), ['0', '0', '1']);
-  });
+  await hasSession();
   assert.deepEqual(await cluster.callAll('EVALSHA', kept, 0), [2, 2, 2]);
   await allCount(KEYS.length);
   await allAggregate('SORTBY 1 @f MAX 1 LIMIT 1 1', ['f', '11']);
+
+  // The last release reads the indexes and the list of groups that this one has stored.
+  for (const name of ['j', 'gone', 'k']) await cluster.node(0).call('FT.CREATE', name, 'SCHEMA', 'f', 'NUMERIC');
+  await cluster.node(0).call('FT.DROPINDEX', 'gone');
+  await succeeds('group', 'add', 'locks', 'lock:', ...cluster.node(0).at);
+  for (const node of cluster.nodes) await restartWith(command, node);
+  for (const names of await cluster.callAll('FT._LIST')) assert.deepEqual((names as string[]).sort(), ['i', 'j', 'k']);
+  for (const node of cluster.nodes)
+    await eventually(async () => assert.equal((await node.info('dynamo')).get('groups_serving'), '1'));
+  await allCount(KEYS.length);
   await cluster.node(1).call('DEL', ...KEYS);
   await allCount(0);
 });

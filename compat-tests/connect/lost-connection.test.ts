@@ -280,18 +280,13 @@ test('update merges siblings with their context, honours keyPrefix, and repeats 
   assert.deepEqual((await redis.dget('cart'))[1], []);
 });
 
-test('update keeps the TTL and the bytes, also at a node without KEEPTTL, and merges again while siblings abound', async (t) => {
+test('update keeps the TTL and the bytes, and merges again while siblings abound', async (t) => {
   const { node, redis } = await setUp(t, { keyPrefix: 'p:' });
   const bytes = Buffer.from([0xff, 0xfe]);
-  const dset = redis.dset.bind(redis);
-  for (const option of ['KEEPTTL', 'UNKNOWN']) {
-    redis.dset = (key, value, ...words) =>
-      dset(key, value, ...words.map((word) => (word === 'KEEPTTL' ? option : word)));
-    await redis.set('k', bytes, 'EX', 1000);
-    await redis.updateBuffer('k', ([latest]) => Buffer.concat([latest, latest]), 'R', 1, 'W', 1);
-    assert.deepEqual((await redis.dgetBuffer('k'))[1], [Buffer.concat([bytes, bytes])]);
-    assert.ok((await redis.ttl('k')) > 900, `the TTL is lost with ${option}`);
-  }
+  await redis.set('k', bytes, 'EX', 1000);
+  await redis.updateBuffer('k', ([latest]) => Buffer.concat([latest, latest]), 'R', 1, 'W', 1);
+  assert.deepEqual((await redis.dgetBuffer('k'))[1], [Buffer.concat([bytes, bytes])]);
+  assert.ok((await redis.ttl('k')) > 900, 'the TTL is lost');
   const results = await redis
     .pipeline([['dset', 'd', bytes]])
     .dgetBuffer('d')

@@ -49,13 +49,10 @@ for (const recording of RECORDINGS) {
       const nodes = await open(t, recording, logfile);
       await assertAnswers(t, nodes[0], answers);
 
-      // The answers stay the same when the old rows are converted, and the old journal has become rows of today.
-      // Only files before schema 5 are converted, so only a search spends the time on the others.
+      // The answers stay the same when the old journal has become rows of today, beside the old rows. Only the rows
+      // before schema 5 have another form, so only a search spends the time on the others.
       if (recording.schema < effort(5, Number.POSITIVE_INFINITY)) {
-        for (const node of nodes) {
-          await eventually(async () => assert.equal(await field(node, 'file_upgrade'), 'done'));
-          await node.call('DEBUG', 'RELOAD');
-        }
+        for (const node of nodes) await node.call('DEBUG', 'RELOAD');
         await assertAnswers(t, nodes.at(-1)!, answers);
       }
       assert.doesNotMatch(readFileSync(logfile, 'utf8'), /"level":[56]0/);

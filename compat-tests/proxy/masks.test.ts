@@ -1,5 +1,5 @@
 // @isolation shared
-/** Behind `gramme proxy`, a node that presents itself as a cluster and as a Sentinel answers as a single Redis does. */
+/** Behind `gramme proxy`, a node that presents itself as a cluster answers as a single Redis does. */
 import assert from 'node:assert/strict';
 import { longTest } from '../../src/sim/effort.ts';
 import { HOST } from '../harness/clients.ts';
@@ -16,7 +16,7 @@ const LINES = [
 ];
 
 longTest('the proxy hides the cluster', { skip: noReference }, async (t) => {
-  const directives = { 'cluster-enabled': true, 'cluster-redirects': true, 'sentinel-master-name': 'm' };
+  const directives = { 'cluster-enabled': true, 'cluster-redirects': true };
   const [node, redis] = await Promise.all([startNode(t, { directives }), startReference(t)]);
   const proxy = await startProxy(t, [node]);
   const [ours, theirs] = [await proxy.connect(), await RawConnection.connect(HOST, redis.port)];

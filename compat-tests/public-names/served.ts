@@ -46,16 +46,8 @@ const SINGLE = [
   'XINFO STREAM|s',
   'XINFO STREAM|s FULL',
 ];
-const CLUSTER = [
-  'CLUSTER INFO',
-  'CLUSTER LINKS',
-  'CLUSTER SHARDS',
-  'CLUSTER SLOTS',
-  'DYNAMO EXPLAIN|k',
-  'DYNAMO RING',
-  'SENTINEL MASTERS',
-  'SENTINEL SENTINELS|main',
-];
+const CLUSTER = ['CLUSTER INFO', 'CLUSTER LINKS', 'CLUSTER SHARDS', 'CLUSTER SLOTS', 'DYNAMO EXPLAIN|k', 'DYNAMO RING'];
+const SENTINEL = ['SENTINEL MASTERS', 'SENTINEL SENTINELS|main'];
 const SITE = ['DYNAMO SITES'];
 
 const itemsOf = (reply: Reply | undefined): Reply[] => (reply !== undefined && isAggregate(reply) && reply.items) || [];
@@ -132,7 +124,11 @@ class Survey {
     const server = await startNode(this.scope, {
       directives: { 'enable-debug-command': true, 'metrics-port': metrics, 'cluster-partitions': 16, ...directives },
     });
-    const connection = await RawConnection.connect(HOST, server.port);
+    return { call: await this.connect(server.port), pages: `http://${HOST}:${metrics}` };
+  }
+
+  async connect(port: number): Promise<Node['call']> {
+    const connection = await RawConnection.connect(HOST, port);
     this.scope.after(() => connection.close());
     const call = async (line: string) => {
       const args = line.split(' ').map((arg) => arg.replaceAll('~', ' '));
@@ -141,10 +137,10 @@ class Survey {
     };
     // in RESP3 a map can be told from a list
     await call('HELLO 3');
-    return { call, pages: `http://${HOST}:${metrics}` };
+    return call;
   }
 
-  async replies(node: Node, lines: readonly string[]): Promise<void> {
+  async replies(node: Pick<Node, 'call'>, lines: readonly string[]): Promise<void> {
     for (const line of lines) {
       const reply = await node.call(line.replace('|', ' '));
       if (reply.type === '-') continue;
@@ -165,7 +161,7 @@ class Survey {
   }
 }
 
-const says = (node: Node, line: string, text: RegExp) =>
+const says = (node: Pick<Node, 'call'>, line: string, text: RegExp) =>
   eventually(async () => assert.match(JSON.stringify(await node.call(line)), text));
 
 async function single(survey: Survey): Promise<void> {
@@ -189,10 +185,15 @@ async function single(survey: Survey): Promise<void> {
 }
 
 async function cluster(survey: Survey): Promise<void> {
-  const [bus, otherBus] = [await freePort(), await freePort()];
+  const [bus, otherBus, sentinelPort] = [await freePort(), await freePort(), await freePort()];
   const both = { 'cluster-enabled': true, 'sentinel-master-name': 'main' };
-  const node = await survey.start({ ...both, 'cluster-port': bus });
-  await survey.start({ ...both, 'cluster-port': otherBus, 'cluster-seeds': `${HOST}:${bus}` });
+  const node = await survey.start({ ...both, 'cluster-port': bus, 'sentinel-port': sentinelPort });
+  await survey.start({
+    ...both,
+    'cluster-port': otherBus,
+    'sentinel-port': await freePort(),
+    'cluster-seeds': `${HOST}:${bus}`,
+  });
   await eventually(async () => assert.equal((await node.call('DYNAMO PLAN')).type, '%'));
   await survey.replies(node, ['DYNAMO PLAN']);
   await node.call('DYNAMO COMMIT');
@@ -200,6 +201,12 @@ async function cluster(survey: Survey): Promise<void> {
   await says(node, 'DYNAMO RING', /"moving"},{[^}]*"0"},{[^}]*"imbalance"/);
   await survey.monitoring('cluster', node);
   await survey.replies(node, CLUSTER);
+  const sentinel = { call: await survey.connect(sentinelPort) };
+  for (const line of SENTINEL) await says(sentinel, line.replace('|', ' '), /runid/);
+  await survey.replies(sentinel, SENTINEL);
+  const help = itemsOf(await sentinel.call('SENTINEL HELP')).map(textOf);
+  const subcommands = help.slice(1).flatMap((line) => /^[A-Z-]+/.exec(line) ?? []);
+  survey.add('command', ['sentinel', ...subcommands.map((name) => `sentinel|${name.toLowerCase()}`)]);
 }
 
 async function groups(survey: Survey): Promise<void> {

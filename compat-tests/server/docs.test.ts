@@ -127,10 +127,10 @@ test('the index of the manual, or that of the internals, lists every page', () =
   );
 });
 
-test('the README and the manual have less than 620,000 bytes', () => {
-  const pages = FILES.filter((file) => /^(README|docs\/.*)\.md$/.test(file));
+test('the README and the guide have less than 315,000 bytes', () => {
+  const pages = FILES.filter((file) => /^(README|docs\/[^/]*)\.md$/.test(file));
   const bytes = pages.reduce((sum, file) => sum + Buffer.byteLength(read(file)), 0);
-  assert.ok(bytes < 620_000, `they have ${bytes} bytes; "The manual" in CONTRIBUTING.md says what to remove`);
+  assert.ok(bytes < 315_000, `they have ${bytes} bytes; "The manual" in CONTRIBUTING.md says what to remove`);
 });
 
 test('the pages that sources and configuration files name are there', () => {

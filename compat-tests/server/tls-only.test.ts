@@ -28,6 +28,7 @@ describe('nodes with TLS', { skip: noOpenssl }, () => {
   let flags: string[];
   let directives: Directives;
   let ports: number[];
+  let sentinelPorts: number[];
   const at = (port: number): Target => ({
     host: '127.0.0.1',
     port: String(port),
@@ -48,6 +49,7 @@ describe('nodes with TLS', { skip: noOpenssl }, () => {
     flags = ['--cacert', cacert, '--cert', cert, '--key', key];
     directives = { 'tls-cert-file': cert, 'tls-key-file': key, 'tls-ca-cert-file': cacert, requirepass: 'a b' };
     ports = [await freePort(), await freePort()];
+    sentinelPorts = [await freePort(), await freePort()];
     // Only a process can do without a plain port.
     const common: Directives = {
       ...directives,
@@ -59,8 +61,13 @@ describe('nodes with TLS', { skip: noOpenssl }, () => {
       'cluster-auto-join': true,
       'cluster-enabled': true,
       'sentinel-master-name': 'm',
+      'sentinel-tls': true,
     };
-    const own = (port: number) => ({ 'tls-port': port, 'cluster-port': port + BUS_OFFSET });
+    const own = (port: number) => ({
+      'tls-port': port,
+      'cluster-port': port + BUS_OFFSET,
+      'sentinel-port': sentinelPorts[ports.indexOf(port)],
+    });
     await Promise.all(
       ports.map((port) => startNode(scope, { mode: 'process', directives: { ...common, ...own(port) } })),
     );
@@ -84,8 +91,13 @@ describe('nodes with TLS', { skip: noOpenssl }, () => {
     ]);
     for (const port of ports)
       assert.match(String(await ask(target, 'CLUSTER', 'NODES')), new RegExp(`1:${port}@${port + BUS_OFFSET} `));
-    assert.deepEqual(await ask(target, 'SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm'), ['127.0.0.1', String(own)]);
-    assert.equal(listOf(await ask(target, 'SENTINEL', 'SENTINELS', 'm'))[0]['port'], String(other));
+    const sentinel = at(sentinelPorts[0]);
+    const master = await eventually(() => ask(sentinel, 'SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm'));
+    assert.ok(
+      ports.some((port) => String(master) === `127.0.0.1,${port}`),
+      String(master),
+    );
+    assert.equal(listOf(await ask(sentinel, 'SENTINEL', 'SENTINELS', 'm'))[0]['port'], String(sentinelPorts[1]));
     const ring = listOf(pairs(await ask(target, 'DYNAMO', 'RING'))['nodes']);
     assert.deepEqual(ring.map((node) => node['address']).sort(), [`127.0.0.1:${own}`, `127.0.0.1:${other}`]);
   });
@@ -166,7 +178,7 @@ describe('nodes with TLS', { skip: noOpenssl }, () => {
     await ask(asked, 'CONFIG', 'SET', 'cluster-preferred-endpoint-type', 'hostname');
     assert.deepEqual(await told(), ['b.example', 6400, ['ip', '127.0.0.1']]);
     assert.equal((await masters(asked)).find(([, port]) => port === ports[0])?.[0], '?');
-    assert.equal(listOf(await ask(asked, 'SENTINEL', 'SENTINELS', 'm'))[0]['ip'], 'b.example');
+    assert.equal(listOf(await ask(at(sentinelPorts[0]), 'SENTINEL', 'SENTINELS', 'm'))[0]['ip'], 'b.example');
     await ask(asked, 'CONFIG', 'SET', 'cluster-preferred-endpoint-type', 'unknown-endpoint');
     assert.deepEqual(await told(), [null, 6400, ['ip', '127.0.0.1', 'hostname', 'b.example']]);
     await assert.rejects(ask(named, 'CONFIG', 'SET', 'cluster-announce-hostname', 'a,b'), /may only contain/);
@@ -191,8 +203,14 @@ describe('nodes with TLS', { skip: noOpenssl }, () => {
   });
 
   test('a node with both ports names the one that the client speaks, and an IPv6 address as Redis does', async (t) => {
-    const [plain, secure] = [await freePort(), await freePort()];
-    const more = { 'cluster-enabled': true, 'cluster-announce-ip': '::1', 'sentinel-master-name': 'm' };
+    const [plain, secure, sentinel] = [await freePort(), await freePort(), await freePort()];
+    const more = {
+      'cluster-enabled': true,
+      'cluster-announce-ip': '::1',
+      'sentinel-master-name': 'm',
+      'sentinel-port': sentinel,
+      'sentinel-tls': false,
+    };
     await startNode(t, {
       directives: { ...directives, ...more, port: plain, 'tls-port': secure, 'cluster-port': plain + BUS_OFFSET },
     });
@@ -202,8 +220,11 @@ describe('nodes with TLS', { skip: noOpenssl }, () => {
       assert.ok(String(await ask(target, 'CLUSTER', 'NODES')).includes(` ::1:${port}@${plain + BUS_OFFSET} `));
       const [node] = listOf(listOf(await ask(target, 'CLUSTER', 'SHARDS'))[0]['nodes']);
       assert.deepEqual([node['ip'], node['endpoint'], node['port'], node['tls-port']], ['::1', '::1', plain, secure]);
-      assert.deepEqual(await ask(target, 'SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm'), ['::1', String(port)]);
       assert.equal(listOf(pairs(await ask(target, 'DYNAMO', 'RING'))['nodes'])[0]['address'], `[::1]:${port}`);
     }
+    const master = await eventually(() =>
+      ask({ ...at(sentinel), tls: false }, 'SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm'),
+    );
+    assert.deepEqual(master, ['::1', String(plain)]);
   });
 });

@@ -126,7 +126,7 @@ function encoded(value: Value): string {
 }
 
 /**
- * Starts a stand-in for the node `a` of 0.7.0, which refuses no change. Its members are `a`, `b` and `c`, and `lost` is
+ * Starts a stand-in for a node `a` that refuses no change. Its members are `a`, `b` and `c`, and `lost` is
  * none once the tool has waited for the transfers.
  */
 async function startStandIn(scope: Scope, state: string, lost = '') {

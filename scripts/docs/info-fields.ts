@@ -146,8 +146,6 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       commands_in_doubt: 'Commands whose clients were told `it may have run`.',
       commands_under_way: "Clients' commands that are in flight: accepted, and not answered yet.",
       inputs_held: "Times that a client's input had to wait for commands in flight.",
-      commands_run_twice: 'Always 0. The field remains because existing monitoring may read it.',
-      voids_waiting: 'Always 0, for the same reason.',
     },
   },
   {
@@ -312,9 +310,6 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       keys_healed: 'Damaged rows that were replaced by a good copy.',
       scrubs: 'Completed passes of the scrub, which checks all rows on disk.',
       integrity_check: '`running` until the first scrub has ended, then `ok`; or a description of the trouble.',
-      file_upgrade:
-        'The [upgrade of older files](../UPGRADING.md#the-data-file): `done`, `running`, `waiting for room` or `failing`.',
-      file_upgrade_rows: 'Rows that this upgrade has converted since the start.',
     },
   },
   {

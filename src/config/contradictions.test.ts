@@ -22,6 +22,7 @@ const CASES = [
   ['tls-auth-clients-user', `${TLS_ONLY},tls-auth-clients-user CN,tls-auth-clients no`, 'tls-auth-clients optional'],
   ['sentinel-tls', `${SENTINEL},sentinel-tls yes`, TLS_ONLY],
   ['sentinel-tls', `${TLS_ONLY},sentinel-tls yes`, SENTINEL],
+  ['sentinel-master-name', 'sentinel-master-name main', SENTINEL],
   ['sentinel-login', 'sentinel-login no', SENTINEL],
   ['sentinel-announce-port', 'sentinel-announce-port 1', SENTINEL],
   ['cluster-announce-tls-port', 'cluster-announce-tls-port 1', TLS_ONLY],

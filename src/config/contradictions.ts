@@ -18,7 +18,7 @@ const OF_PEERS = `cluster-secret cluster-new-secret cluster-n cluster-r cluster-
 
 /** Each directive of the list has no effect while the directive that follows the list is empty or 0. */
 const NEEDS: readonly (readonly [names: readonly string[], other: string])[] = [
-  [['sentinel-tls', 'sentinel-login', 'sentinel-announce-port'], 'sentinel-port'],
+  [['sentinel-master-name', 'sentinel-tls', 'sentinel-login', 'sentinel-announce-port'], 'sentinel-port'],
   [['cluster-announce-tls-port'], 'tls-port'],
   [['unixsocketperm'], 'unixsocket'],
   [['maxmemory-policy'], 'maxmemory'],

@@ -585,13 +585,7 @@ export const SECTIONS: Record<string, Row[]> = {
       yesNo,
       'With yes, the node replies MOVED for slots that have moved to another node, and when it stops or is cut off. Use this only if all clients are cluster clients.',
     ],
-    [
-      'sentinel-master-name',
-      '',
-      'run',
-      text,
-      'The master name that Sentinel clients ask for. If it is set, the port for data answers SENTINEL too, and names its own node. Prefer sentinel-port.',
-    ],
+    ['sentinel-master-name', '', 'run', text, 'The master name that Sentinel clients ask for at sentinel-port.'],
     [
       'sentinel-port',
       '0',

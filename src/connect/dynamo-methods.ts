@@ -51,7 +51,7 @@ async function update(client: Client, read: 'dget' | 'dgetBuffer', key: Key, mer
   const options = readOptions(words);
   const only = (...names: string[]) => names.flatMap((name) => options.get(name) ?? []);
   const forWrite = [...options].flatMap(([name, option]) => (name === 'R' || name === 'KEEPTTL' ? [] : option));
-  const write = only('EX', 'PX').length > 0 ? client.dset.bind(client) : keepingTtl(client);
+  if (only('EX', 'PX').length === 0) forWrite.push('KEEPTTL');
   for (let merges = 1; ; merges++) {
     const [context, siblings] = (await client[read](key, ...only('R', 'TIMEOUT'))) as [Word, unknown[]];
     const value = await merge(siblings);
@@ -59,23 +59,13 @@ async function update(client: Client, read: 'dget' | 'dgetBuffer', key: Key, mer
       throw new TypeError('merge must return a string, a number, a Buffer, or null to delete the key');
     try {
       if (value === null) await client.ddel(key, 'CONTEXT', context, ...only('W', 'TIMEOUT'));
-      else await write(key, value, 'CONTEXT', context, ...forWrite);
+      else await client.dset(key, value, 'CONTEXT', context, ...forWrite);
       return value;
     } catch (error) {
       if ((error as Coded).code !== 'TOOMANYSIBLINGS' || merges === MAX_MERGES) throw error;
     }
     await new Promise((resolve) => setTimeout(resolve, Math.random() * merges * BACKOFF_MS));
   }
-}
-
-/** Returns a `dset` that keeps the TTL. A node of 0.9.0 refuses `KEEPTTL`, and then gets the time that the key has left. */
-function keepingTtl(client: Client) {
-  return (key: Key, ...args: Word[]) =>
-    client.dset(key, ...args, 'KEEPTTL').catch(async (error: Error) => {
-      if (!error.message.startsWith('ERR syntax error')) throw error;
-      const ms = Number(await client.pttl(key));
-      return client.dset(key, ...args, ...(ms < 0 ? [] : ['PX', Math.max(1, ms)]));
-    });
 }
 
 export const UPDATES = {

@@ -137,17 +137,6 @@ export interface Backup {
   end(): Promise<void>;
 }
 
-/** The background migration of rows that 0.3.0 or older wrote to the current format. */
-export interface RowUpgrade {
-  readonly state: 'done' | 'running' | 'waiting for room' | 'failing';
-  /** Number of rows that have been migrated since the process started. */
-  readonly rows: number;
-  /** Starts the migration in the background. A second call does nothing. */
-  start(): void;
-  /** Stops the migration because the file's structure is damaged, and nothing more may be written to it. */
-  giveUp(): void;
-}
-
 /** The record of data that this node has lost. It stays on disk until `clear` is called (`store/data-loss`). */
 export interface Losses {
   /** One line of printable ASCII for each loss; empty if nothing is lost. */
@@ -266,8 +255,6 @@ export interface Engine {
    * `DATA_GONE` if the files no longer exist. Absent in an engine without files.
    */
   keepRoom?(): Promise<Room>;
-  /** The migration of old rows. Absent in an engine without files. */
-  readonly upgrade?: RowUpgrade;
   /** Returns the sizes of the rows and of the journal on disk, in bytes. */
   size(): Promise<{ data: number; journal: number }>;
 }

@@ -84,7 +84,7 @@ export class KeyGroups {
     return new KeyGroups(stored.slice(reserved?.[0].length), reserved?.[1].split(','));
   }
 
-  /** The text with the reserved names before it. Without such names it equals `text`, which 0.6.0 can read too. */
+  /** The text with the reserved names before it. Without such names it equals `text`, as in the files of 0.6.0. */
   get stored(): string {
     return this.reserved.length === 0 ? this.text : `+${this.reserved.join(',')} ${this.text}`;
   }

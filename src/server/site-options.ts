@@ -16,13 +16,10 @@ import { bindsOf } from './client-ports.ts';
 
 /**
  * Returns the port at which this node listens for other sites: `site-port`, or else the client port plus
- * `SITE_PORT_OFFSET`. With `port 0` the client port is `tls-port`. For compatibility with 0.4.0, a node with `port 0`
- * listens at `SITE_PORT_OFFSET` itself if one of its `site-seeds` names that port.
+ * `SITE_PORT_OFFSET`. With `port 0` the client port is `tls-port`.
  */
 function sitePortOf(config: Config): number {
-  const isSetUpForOffset = config.list('site-seeds').some((seed) => parseAddress(seed)?.port === SITE_PORT_OFFSET);
-  const clientPort = config.num('port') || (isSetUpForOffset ? 0 : config.num('tls-port'));
-  return config.num('site-port') || clientPort + SITE_PORT_OFFSET;
+  return config.num('site-port') || (config.num('port') || config.num('tls-port')) + SITE_PORT_OFFSET;
 }
 
 export function siteOptions(config: Config, own: AddressOptions): SiteOptions {

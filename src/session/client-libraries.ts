@@ -8,21 +8,15 @@
 import type { Argv } from '../resp/argv.ts';
 
 export interface Traits {
-  /** It finishes its commands in flight before it follows `+switch-master`. */
-  switchesGently?: true;
   /** The end of one connection makes it drop the others at once, with their commands in flight. */
   endsOtherConnections?: true;
-  /** It asks the same Sentinel for each new connection, and so would return to a node that was cut off. */
-  keepsItsSentinel?: true;
-  /** It drops its commands in flight whenever its Sentinel names another master. */
-  dropsCommandsAtNewMaster?: true;
   /** It asks the next Sentinel only after this answer, and not after `MASTERDOWN`. */
   asksNextSentinelAfter?: 'nil' | 'IDONTKNOW';
   /** It keeps a connection to every server that it has heard of (`services/failover/stackexchange`). */
   isMultiplexer?: true;
   /** It takes any reply to `CLUSTER NODES` as a sign of a Redis Cluster, even from a server with several databases. */
   ignoresDatabases?: true;
-  /** It takes a server that answers `SENTINEL` for a Sentinel, and adds up the keys of all nodes that `CLUSTER` names. */
+  /** It adds up the keys of all nodes that `CLUSTER` names. */
   probesTopology?: true;
 }
 
@@ -39,10 +33,8 @@ interface Library extends Traits {
 /** The first row that matches applies. */
 const LIBRARIES: readonly Library[] = [
   { connectionName: 'redisinsight', probesTopology: true },
-  { name: 'go-redis', endsOtherConnections: true, keepsItsSentinel: true, dropsCommandsAtNewMaster: true },
-  { name: 'jedis', switchesGently: true },
+  { name: 'go-redis', endsOtherConnections: true },
   { name: 'predis', asksNextSentinelAfter: 'IDONTKNOW' },
-  { name: 'redis-py', keepsItsSentinel: true },
   // StackExchange.Redis before 2.7.20
   { name: 'SE.Redis', version: /^2\.([0-6]|7\.1?\d)(\.|$)/, isMultiplexer: true, ignoresDatabases: true },
   { name: 'SE.Redis', isMultiplexer: true },

@@ -205,7 +205,6 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     () => routing.stats.replayed,
   );
   counter('commands_in_doubt', 'Commands whose clients were told that they may have run.', () => routing.stats.inDoubt);
-  counter('commands_run_twice', 'Always 0.', () => 0);
   counter('commands_freshened', 'Commands that read from R replicas before they ran.', () => routing.stats.freshened);
   counter(
     'commands_borrowing',

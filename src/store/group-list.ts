@@ -34,9 +34,7 @@ export interface AgreedList {
   /** The text of the list to which further moves lead, or null if none is due. */
   readonly goal: string | null;
   readonly outcome: Outcome | null;
-  /**
-   * The hashes of the lists that online changes have replaced, the latest first. A node of 0.7.0 does not report them.
-   */
+  /** The hashes of the lists that online changes have replaced, the latest first. */
   readonly former?: readonly number[];
 }
 
@@ -55,8 +53,7 @@ export interface GroupList extends AgreedList {
 export function saveGroupList(engine: Engine, list: GroupList): Promise<void> {
   // The stored value is read as latin1, so other characters are escaped.
   const escaped = (c: string) => `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`;
-  // Release 0.7.0 needs the field `wish`.
-  const text = JSON.stringify({ ...list, wish: null });
+  const text = JSON.stringify(list);
   return engine.setMeta(META, Buffer.from(text.replace(/[\x80-\uffff]/g, escaped)));
 }
 

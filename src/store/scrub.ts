@@ -2,8 +2,7 @@
  * The scrub reads and verifies all rows in the background. Damage is thus found while other replicas still have good
  * copies, and before a client needs the key (`store/disk/damage`).
  *
- * The scrub runs after each start and once a day. A small file is scrubbed before the server accepts clients. The
- * upgrade of rows from 0.3.0 or older starts only after the scrub has found the file's structure sound.
+ * The scrub runs after each start and once a day. A small file is scrubbed before the server accepts clients.
  */
 
 import type { Scheduler } from '../background/scheduler.ts';
@@ -47,8 +46,6 @@ export class Scrub {
   failure: string | null = null;
   private timer: Timer | null = null;
   private nextPass = 0;
-  /** True once the structure of `data.db` has been checked. */
-  private isVerified = false;
   private healed = 0;
   private stopped = false;
   private readonly store: Deps;
@@ -66,13 +63,6 @@ export class Scrub {
   start(): void {
     if (this.stopped) return;
     this.timer = this.timers.every(HEAL_MS, () => this.tick());
-    this.upgradeIfSound();
-  }
-
-  private upgradeIfSound(): void {
-    const { engine, damage } = this.store;
-    if (damage.fileDamage !== null) engine.upgrade?.giveUp();
-    else if (this.isVerified && this.timer !== null) engine.upgrade?.start();
   }
 
   stop(): void {
@@ -98,8 +88,6 @@ export class Scrub {
     try {
       const found = await engine.verify();
       if (found !== null) damage.fileIsDamaged(found);
-      this.isVerified = true;
-      this.upgradeIfSound();
       // Only a single node has databases from `BYTE_DATABASES` on. It stores no tombstones, so an empty one has no
       // rows.
       const mayHaveRows = (db: Database) => db.index < BYTE_DATABASES || db.keys > 0;

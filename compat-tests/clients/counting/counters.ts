@@ -15,14 +15,14 @@ const HOST = '127.0.0.1';
 const WORKERS = 6;
 const KEYS_PER_WORKER = 4;
 const THINK_MS = 20;
-/** The settings that docs/reference/OTHER-CLIENTS.md recommends fetch the slot map this often, in ms. */
+/** With the recommended settings, a client asks for the slot map or the master this often, in ms. */
 const REFRESH_MS = 2000;
 
 export type Mode = 'plain' | 'sentinel' | 'cluster';
 
 export interface Setup {
   mode: Mode;
-  /** A plain client uses the first port. */
+  /** A plain client uses the first port. A Sentinel client needs the Sentinel ports. */
   ports: readonly number[];
   /** True for the settings that docs/reference/OTHER-CLIENTS.md recommends, and false for the library's defaults. */
   isTuned: boolean;
@@ -111,7 +111,12 @@ export async function withNodeRedis(scope: Scope, setup: Setup): Promise<Tally> 
   const nodes = setup.ports.map((port) => ({ host: HOST, port }));
   const redis = {
     plain: () => createClient({ socket: nodes[0] }),
-    sentinel: () => createSentinel({ name: MASTER_NAME, sentinelRootNodes: nodes }),
+    sentinel: () =>
+      createSentinel({
+        name: MASTER_NAME,
+        sentinelRootNodes: nodes,
+        ...(setup.isTuned && { scanInterval: REFRESH_MS }),
+      }),
     cluster: () =>
       createCluster({
         rootNodes: nodes.map((socket) => ({ socket })),

@@ -20,5 +20,5 @@ test('a disk is a warning from 80 % on, and a problem when it is about to be ful
   assert.equal(levels(80, 10, 1800), 'problem');
   assert.equal(levels(96, 400, -1), 'warning');
   assert.equal(levels(96, 0.5, -1), 'problem');
-  assert.equal(roomOf({}), null, 'a node of 0.4.0');
+  assert.equal(roomOf({}), null, 'a node without a disk');
 });

@@ -4,7 +4,7 @@ import { type Level, roomFindings, roomWords } from '../../status/disk-health.ts
 import type { Problem } from '../../status/health.ts';
 import type { NodeStatus } from './status-model.ts';
 
-/** Returns the space on a node's disk. Returns null for a node without a disk, and for a node of 0.4.0. */
+/** Returns the space on a node's disk. Returns null for a node without a disk. */
 export function roomOf(info: Record<string, string>): DiskRoom | null {
   if (info['disk_size_bytes'] === undefined) return null;
   const left = Number(info['disk_full_in_seconds']);

@@ -20,7 +20,7 @@ export interface NodeEvents {
 }
 
 /**
- * Fetches a node's recent events. A node of 0.4.0 has none.
+ * Fetches a node's recent events.
  * @param known the events that the node has reported earlier
  */
 export async function askEvents(
@@ -29,7 +29,6 @@ export async function askEvents(
   timeoutMs: number,
   known?: NodeEvents,
 ): Promise<NodeEvents> {
-  if (info['history_events'] === undefined) return { version: '', list: [] };
   const version = `${info['run_id']} ${info['history_events']}`;
   if (known?.version === version) return known;
   const lines = Object.values(infoFields(String(await node.ask(timeoutMs, 'INFO', 'events'))));

@@ -96,9 +96,8 @@ async function change(words: string[], options: ChangeOptions): Promise<void> {
     const started = Date.now();
     const plan = pairs(await node.call('DYNAMO', 'GROUPS', 'PLAN', words));
     const [from, to, keys] = [String(plan['from']), String(plan['to']), Number(plan['keys'])];
-    // A node of 0.7.0 gives neither of these.
-    const unavailableMs = Number(plan['unavailable-ms'] ?? 0);
-    const disks = listOf(plan['disks'] ?? []).map(({ id, needs, has }) => ({
+    const unavailableMs = Number(plan['unavailable-ms']);
+    const disks = listOf(plan['disks']).map(({ id, needs, has }) => ({
       id: String(id),
       needs: Number(needs),
       has: Number(has),

@@ -33,10 +33,7 @@ export function areGroupsSettled(info: Record<string, string>): boolean {
   );
 }
 
-/**
- * Asks a node for its key groups, but only if its `INFO` shows that there is something to report. A node of 0.4.0 has
- * neither these `INFO` fields nor the subcommand.
- */
+/** Asks a node for its key groups, but only if its `INFO` shows that there is something to report. */
 export async function askGroups(
   node: Pick<ToolConnection, 'ask'>,
   info: Record<string, string>,

@@ -1,7 +1,4 @@
-/**
- * Implements `gramme may-stop`, which queries all nodes and reports whether a given node can safely be stopped now. It
- * also works with nodes of 0.4.0.
- */
+/** Implements `gramme may-stop`, which queries all nodes and reports whether a given node can safely be stopped now. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { listOf, pairs, printLine, printProgress, sayJson, type Target, withNode } from '../client/node-options.ts';

@@ -4,11 +4,10 @@ import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
 import { ping, whyNotReady } from './ping.ts';
 
-test('a server is ready if it says so, and one that says nothing of it unless it loads', () => {
+test('a server is ready only if it says so', () => {
   assert.equal(whyNotReady({ loading: '0', ready: '1' }), null);
   assert.equal(whyNotReady({ loading: '0', ready: '0', not_ready: 'fetching' }), 'fetching');
-  assert.equal(whyNotReady({ loading: '0' }), null);
-  assert.equal(whyNotReady({ loading: '1' }), 'it is loading');
+  assert.equal(whyNotReady({ loading: '0' }), 'it gives no reason');
 });
 
 test('ping --ready fails with the reason', async () => {

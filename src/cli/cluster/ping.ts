@@ -29,12 +29,8 @@ async function checkAlive(target: Target): Promise<void> {
   }
 }
 
-/**
- * Returns why a server is not ready according to its `INFO persistence`, or null if it is ready. A server that lacks
- * the field `ready` is ready unless it is loading.
- */
+/** Returns why a server is not ready according to its `INFO persistence`, or null if it is ready. */
 export function whyNotReady(info: Record<string, string>): string | null {
-  if (info['ready'] === undefined) return info['loading'] === '0' ? null : 'it is loading';
   return info['ready'] === '1' ? null : info['not_ready'] || 'it gives no reason';
 }
 

@@ -119,7 +119,7 @@ export async function commit(target: WaitOptions): Promise<void> {
 
 const nodesAt = async (node: ToolConnection) => listOf(pairs(await node.call('DYNAMO', 'RING'))['nodes']);
 
-/** Checks a node before it is told to leave. The node refuses only the commit that follows, and 0.7.0 nothing. */
+/** Checks a node before it is told to leave. The node refuses only the commit that follows. */
 export const lacksMajority = async (node: ToolConnection): Promise<boolean> => !hasMajority(await nodesAt(node));
 
 export async function leave(target: WaitOptions): Promise<void> {

@@ -17,8 +17,6 @@ export interface MemberInfo {
 
 /** `gramme status` prints this many of the latest changes. */
 const SHOWN_CHANGES = 8;
-/** The version that all releases before 0.5.0 report. */
-const UNNAMED = '0.1.0';
 
 export const addressesOf = (members: readonly MemberInfo[]) => members.map(({ address }) => address).join(', ');
 
@@ -46,7 +44,7 @@ function differences(members: readonly MemberInfo[], field: string): { name: str
 function releaseFinding(members: readonly MemberInfo[]): Problem[] {
   const sides = sidesOf(members, ({ info }) => info['gramme_version']);
   if (sides === null) return [];
-  const words = [...sides].map(([release, who]) => `${release === UNNAMED ? '0.4.0' : release} at ${who}`);
+  const words = [...sides].map(([release, who]) => `${release} at ${who}`);
   return [{ what: `the releases differ: ${words.join('; ')}`, advice: 'finish the upgrade (docs/UPGRADING.md)' }];
 }
 
@@ -92,7 +90,7 @@ export function settingFindingsOf(
         ? 'ACL LIST at each node shows the difference. ACL SETUSER, DELUSER or LOAD at the node that is right updates all nodes'
         : `CONFIG SET ${name} at any node sets one value on all nodes`,
   });
-  // Users and limits that differ are only warnings, because an upgrade from 0.4.0 keeps those that each node had.
+  // Users and limits that differ are only warnings, because they do not put acknowledged writes at risk.
   const isGuard = ({ name }: { name: string }) => GUARD_DIRECTIVES.includes(name);
   const ofNodes = differences(members, 'settings_of_node').map(({ what }) => ({
     what,

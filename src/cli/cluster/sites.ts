@@ -16,7 +16,7 @@ export interface SiteView {
   name: string;
   others: (OtherSite & { linkedNodes: number })[];
   refused: { address: string; why: string }[];
-  /** The addresses in other sites that the node can't reach. A node of 0.4.0 reports none. */
+  /** The addresses in other sites that the node can't reach. */
   unreached: Unreached[];
   /** True if the node knows no other site, not even a forgotten one. */
   hasMetNone: boolean;

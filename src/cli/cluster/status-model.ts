@@ -163,7 +163,7 @@ export interface GroupChange {
 export interface Background {
   /** The share of the node's time that background work may take now. */
   share: number;
-  /** The time that each kind of work has taken since the start, in ms. It is empty for a node of 0.4.0. */
+  /** The time that each kind of work has taken since the start, in ms. It is empty if the node has not answered. */
   workedMs: Record<string, number>;
   /** How much of its coordination the node has taken over. */
   takeoverPercent: number;

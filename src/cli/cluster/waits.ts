@@ -33,7 +33,7 @@ const WORDS: Record<Cause, { did: string; counted: [string, string]; advice: str
   },
 };
 
-/** Parses the waits in a node's `INFO`. A node of 0.4.0 reports none. */
+/** Parses the waits in a node's `INFO`. A node that has not answered has an empty `INFO`, and so no waits. */
 export function waitsOf(info: Record<string, string>): Partial<Record<Cause, Lately>> {
   const waits: Partial<Record<Cause, Lately>> = {};
   for (const cause of CAUSES) {

@@ -52,6 +52,7 @@ function cluster(words: Words): Masked {
   return (fits ? disabled : wrongArity)(`cluster|${subcommand}`);
 }
 
+/** Returns the mask of `SENTINEL`, which a node of 0.10.0 answers at its port for data. */
 function sentinel(words: Words): Masked {
   let quoted = '';
   for (let i = 1; i < words.length && quoted.length < QUOTED_BYTES; i++)

@@ -86,7 +86,7 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
     describe: ({ field, num }) => ({ member: nameIn(field), score: Number.isFinite(num) ? num : formatDouble(num) }),
     readFromCluster: async (ask, key) => async (items) => {
       const scores = (await ask('ZMSCORE', key, namesOf(items))) as Reply[];
-      // The scores are formatted again, because a node of 0.4.0 prints more digits.
+      // The scores are formatted again, because a node with `shortest-doubles no` prints more digits.
       const texts = scores.map((score) => (score === null ? null : formatDouble(parseDouble(String(score)))));
       return items.map(({ num }, i) => compareValues(texts[i], formatDouble(num)));
     },

@@ -124,7 +124,7 @@ async function askAll(nodes: readonly TopNode[], notes: string[], ms: number, ar
   const parts = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
   const failures = answers.flatMap((answer, i) => {
     if (answer.status === 'fulfilled') return [];
-    const why = String(answer.reason.message).replace(/^ERR unknown subcommand.*/, 'it needs release 0.5.0 or later');
+    const why = String(answer.reason.message);
     // An error may contain a key's name, so its unprintable characters are replaced.
     return [`${nodes[i].address} is left out: ${why.replace(/[^ -~]/g, '?')}`];
   });

@@ -28,7 +28,7 @@
  *     cluster/outdated-files                  STAMPS
  *     services/pubsub/delivery-acks           ASK_DELIVERED, DELIVERED
  *
- * `sites/messages` has the kinds 56 to 58. These numbers have no meaning in versions 9 to 11, but some had one earlier:
+ * `sites/messages` has the kinds 56 to 58. These numbers have no meaning in version 12, but some had one earlier:
  * - The kinds 26, 29, 30 and 37 to 40.
  * - The RPCs 4, 9, 10, 22, 28, 32 and 35.
  * - The flags 2 and 4 of FORWARD, and the flag 1 of FETCH.
@@ -105,7 +105,7 @@ export const OP_HINT = 0x80;
 
 /**
  * Flags the first write of a forwarded command. The command's id and its reply follow. The reply is left out if the
- * command's keys have different home replicas.
+ * command's keys have different home replicas. A session's command has its stamp there (`replication/replicate-frame`).
  */
 export const OP_REQUEST = 0x40;
 /**

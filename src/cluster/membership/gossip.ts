@@ -48,8 +48,8 @@ export interface Facts {
   /** The version of the layout that the node uses, or 0 if the node has no layout. */
   readonly layoutVersion: number;
   /**
-   * True while the node is a member, and while it has copies of keys to hand over without being one. It is sent where
-   * 0.7.0 has the layout's hash, which no release reads. For a node of 0.7.0 it is therefore false.
+   * True while the node is a member, and while it has copies of keys to hand over without being one. An entry that
+   * 0.7.0 has saved has the layout's hash in this place, and reads as false.
    */
   readonly holdsKeys: boolean;
   /** True if the node has asked to leave the cluster. Unlike the departure status, this can be revoked. */

@@ -6,7 +6,6 @@
  */
 import type { Peer, Peers } from '../bus/peers.ts';
 import { type Rpc, TELL_STOPPING } from '../bus/rpc.ts';
-import { Listeners } from '../events/cluster-events.ts';
 
 interface ClusterView {
   readonly self: string;
@@ -18,17 +17,12 @@ interface ClusterView {
 const ANNOUNCE_TIMEOUT_MS = 500;
 
 export class StoppingNodes {
-  /** Emitted when a peer has announced its stop. */
-  readonly announced = new Listeners<Peer>();
   private readonly ids = new Set<string>();
   private readonly cluster: ClusterView;
 
   constructor(cluster: ClusterView) {
     this.cluster = cluster;
-    cluster.rpc.on(TELL_STOPPING, (peer) => {
-      this.add(peer.id);
-      this.announced.emit(peer);
-    });
+    cluster.rpc.on(TELL_STOPPING, (peer) => this.add(peer.id));
   }
 
   has(id: string): boolean {

@@ -22,7 +22,8 @@ const WRONG_ARGUMENTS = new ReplyError('ERR Invalid arguments specified for comm
 /** Returns the command that this node's clients call by this name, taking `rename-command` into account. */
 function named({ table }: CommandContext, name: string): Command | undefined {
   const usual = table.names === null ? name : table.names.usualOf(name.toLowerCase());
-  return usual === null ? undefined : table.command(usual);
+  const command = usual === null ? undefined : table.command(usual);
+  return command?.isSentinelOnly ? undefined : command;
 }
 
 /** Finds a command by its name, or a subcommand by `container|name`. */

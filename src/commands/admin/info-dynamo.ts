@@ -62,9 +62,6 @@ function clusterFields(server: Server): Fields {
     ['lends_late', leases.stats.late],
     ['commands_in_doubt', routing.stats.inDoubt],
     ['writes_dropped', routing.stats.dropped],
-    // The next two fields are always 0. They remain because existing monitoring may read them.
-    ['commands_run_twice', 0],
-    ['voids_waiting', 0],
     ['writes_replicated', replicator.stats.writes],
     ['writes_degraded', replicator.stats.degraded],
     ['writes_failed', replicator.stats.failed],
@@ -183,8 +180,6 @@ export function dynamoSection({ server }: CommandContext): Fields {
     ['scrubs', store.scrub.passes],
     ['warming_up', store.keyCache.partitions.warming ? 1 : 0],
     ['integrity_check', store.trouble ?? store.scrub.failure ?? (store.scrub.passes > 0 ? 'ok' : 'running')],
-    ['file_upgrade', store.engine.upgrade?.state ?? 'done'],
-    ['file_upgrade_rows', store.engine.upgrade?.rows ?? 0],
     ['replayed_events', store.replay.events],
     ['sla_ms', config.num('sla-ms')],
     ['sla_requests', server.sla.requests],

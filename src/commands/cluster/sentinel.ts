@@ -1,10 +1,9 @@
 /**
- * Implements `SENTINEL`, for clients that ask Sentinels for their master. At `sentinel-port`, all nodes name the
- * elected master (`server/failover/master-election`). At the port for data each node names itself, and names another
- * node only while it sends its clients away (`services/failover/referral`).
+ * Implements `SENTINEL`, for clients that ask Sentinels for their master. All nodes name the elected master
+ * (`server/failover/master-election`).
  *
- * The command is disabled until `sentinel-master-name` is set to the name that clients ask for. The reason is that some
- * tools treat any server that answers `SENTINEL` as a Sentinel, and expect no data there.
+ * The command exists only at `sentinel-port`, because some tools treat any server that answers it as a Sentinel, and
+ * expect no data there.
  */
 
 import { ReplyError, RetryableError } from '../../base/errors.ts';
@@ -15,7 +14,6 @@ import { container, helpCommand } from '../core/help.ts';
 import { pairs, replyValue } from '../core/reply-values.ts';
 
 const NO_MASTER = new ReplyError('ERR No such master with that name');
-const NO_SENTINEL = new ReplyError("ERR unknown command 'sentinel': this port serves data");
 const LINK_FIELDS = [
   ['link-pending-commands', 0],
   ['link-refcount', 1],
@@ -31,10 +29,7 @@ const VOTE_FIELDS = [
 ] as const;
 
 /** Returns the id of the node that the client is to use, provided that `namesMaster` is true. */
-function masterId({ server, client }: CommandContext): string {
-  if (client.isSentinel) return server.election?.master ?? server.nodeId;
-  return server.referral?.target ?? server.nodeId;
-}
+const masterId = ({ server }: CommandContext): string => server.election?.master ?? server.nodeId;
 
 function masterPlace(c: CommandContext): Endpoint {
   const { routing, endpoints } = c.server;
@@ -42,29 +37,14 @@ function masterPlace(c: CommandContext): Endpoint {
   return routing === null ? endpoints.ofLoneNode(connection) : endpoints.of(masterId(c), connection);
 }
 
-/**
- * Returns false if this node names no master, so that the client asks the next Sentinel. A node that has not joined its
- * cluster names none.
- *
- * At the port for data, some libraries keep asking the same Sentinel for each new connection. They would return here as
- * soon as this node names itself again, so a node that sends them away makes them change their Sentinel too. After a
- * stop that is needed only for a library that drops its commands in flight whenever the answer changes.
- */
-function namesMaster({ server: { routing, referral, election }, client }: CommandContext): boolean {
-  if (routing === null) return true;
-  if (client.isSentinel) return election!.master !== null;
-  if (routing.cluster.ring.layout === null) return false;
-  if (referral!.target === null) return true;
-  const { keepsItsSentinel, dropsCommandsAtNewMaster } = traitsOf(client);
-  return !keepsItsSentinel || (referral!.reason !== 'cut-off' && !dropsCommandsAtNewMaster);
-}
+/** Returns false if this node names no master, so that the client asks the next Sentinel. */
+const namesMaster = ({ server }: CommandContext): boolean => server.election?.master !== null;
 
-/** Returns the ids of the other members that are healthy, and that answer as Sentinels at the client's kind of port. */
-function others({ server, client }: CommandContext): string[] {
+/** Returns the ids of the other members that are healthy, and that have a Sentinel port. */
+function others({ server }: CommandContext): string[] {
   if (server.routing === null) return [];
   const { peers, ring } = server.routing.cluster;
-  const ids = client.isSentinel ? server.election!.sentinels.keys() : peers.byId.keys();
-  return [...ids].filter((id) => peers.isHealthy(id) && ring.isMember(id));
+  return [...server.election!.sentinels.keys()].filter((id) => peers.isHealthy(id) && ring.isMember(id));
 }
 
 const quorumOf = ({ server }: CommandContext) => ((server.routing?.cluster.ring.members.length ?? 1) >> 1) + 1;
@@ -98,7 +78,7 @@ function replyMaster(c: CommandContext): void {
     ['config-epoch', 0],
     ['num-slaves', 0],
     ['num-other-sentinels', sentinels],
-    ['quorum', c.client.isSentinel ? quorumOf(c) : 1],
+    ['quorum', quorumOf(c)],
     ['failover-timeout', 0],
     ['parallel-syncs', 1],
   ]);
@@ -117,7 +97,7 @@ function masterAddress(c: CommandContext): void {
     return;
   }
   const { asksNextSentinelAfter: answer } = traitsOf(c.client, c.argv);
-  if (!isKnownName || !c.client.isSentinel || answer === 'nil') c.out.nilArray();
+  if (!isKnownName || answer === 'nil') c.out.nilArray();
   else throw answer === 'IDONTKNOW' ? I_DONT_KNOW : MASTER_UNKNOWN;
 }
 
@@ -126,14 +106,15 @@ function sentinels(c: CommandContext): void {
   const ids = others(c);
   c.out.array(ids.length);
   for (const id of ids) {
-    const { host, port } = c.server.endpoints.of(id, c.client.connection);
+    const { host } = c.server.endpoints.of(id, c.client.connection);
     reply(c, [
       ['name', id],
       ['ip', host],
-      ['port', c.client.isSentinel ? c.server.election!.sentinels.get(id)!.port : port],
+      ['port', c.server.election!.sentinels.get(id)!.port],
       ['runid', id],
       ['flags', 'sentinel'],
-      ...(c.client.isSentinel ? [...LINK_FIELDS, ...VOTE_FIELDS] : []),
+      ...LINK_FIELDS,
+      ...VOTE_FIELDS,
     ]);
   }
 }
@@ -154,9 +135,9 @@ export function sentinelInfo(c: CommandContext): [string, string | number][] {
   ];
 }
 
-/** Returns true if the client would mistake this node for a Sentinel, or count each key once at every node. */
+/** Returns true if the client would count each key once at every node. */
 export function mustSeeOneServer({ server, client }: CommandContext): boolean {
-  return traitsOf(client).probesTopology === true && !client.isSentinel && !server.config.bool('cluster-enabled');
+  return traitsOf(client).probesTopology === true && !server.config.bool('cluster-enabled');
 }
 
 type Entry = Pick<CommandSpec, 'name' | 'arity' | 'summary' | 'handler'> & Partial<CommandSpec>;
@@ -170,12 +151,6 @@ function sub(entry: Entry): CommandSpec {
     complexity: 'O(N) where N is the number of nodes',
     syntax: entry.arity === 3 ? 'master-name' : '',
     ...entry,
-    handler: (c) => {
-      if (mustSeeOneServer(c)) throw NO_SENTINEL;
-      if (nameOf(c) === '')
-        throw new ReplyError("ERR this node names no master: 'sentinel-master-name' says which name clients ask for");
-      entry.handler(c);
-    },
   };
 }
 
@@ -195,7 +170,7 @@ export const sentinelCommands: CommandSpec[] = [
         handler: (c) => {
           checkName(c);
           const n = 1 + others(c).length;
-          if (c.client.isSentinel && n < quorumOf(c))
+          if (n < quorumOf(c))
             throw new ReplyError(
               `NOQUORUM ${n} usable Sentinels. Not enough available Sentinels to reach the majority`,
             );
@@ -215,7 +190,7 @@ export const sentinelCommands: CommandSpec[] = [
         summary: 'Describes the node that GET-MASTER-ADDR-BY-NAME names.',
         handler: (c) => {
           checkName(c);
-          if (c.client.isSentinel && !namesMaster(c)) throw NO_MASTER;
+          if (!namesMaster(c)) throw NO_MASTER;
           replyMaster(c);
         },
       }),

@@ -116,6 +116,8 @@ export class Command implements RuledCommand {
   readonly isKeyByKey: boolean;
   /** True for an internal command, which clients cannot send. */
   readonly internal: boolean;
+  /** True if the command is unknown everywhere but at `sentinel-port`. */
+  readonly isSentinelOnly: boolean;
   /** True if the command is rewritten into an internal command that runs in its place. */
   readonly becomes: boolean;
   /** True if the command runs at the node that received it, and is never routed by its keys. */
@@ -165,6 +167,7 @@ export class Command implements RuledCommand {
     this.parts = partsOf(spec);
     this.isKeyByKey = this.parts === 'list' || this.parts === 'sum';
     this.internal = spec.internal !== undefined;
+    this.isSentinelOnly = spec.group === 'sentinel';
     this.becomes = spec.becomes !== undefined;
     this.local = spec.own === true || /^(dynamo|debug|command|cluster)\|/.test(this.fullName);
     this.stat = stat ?? new CommandStat(this.fullName, has('fast'));
@@ -273,9 +276,9 @@ export class CommandTable {
     return this.names === null ? argv : this.names.read(argv, this);
   }
 
-  /** The top-level commands that clients can call. */
+  /** The top-level commands that clients can call at the ports for data. */
   get offered(): Command[] {
-    return [...this.byName.values()].filter(({ name }) => !this.names?.isOff(name));
+    return [...this.byName.values()].filter(({ name, isSentinelOnly }) => !isSentinelOnly && !this.names?.isOff(name));
   }
 
   command(name: string): Command | undefined {

@@ -123,7 +123,7 @@ export class Run implements ScriptHost {
 
   mayCall(args: ScriptArguments): boolean | 'unknown' | 'arity' {
     const command = this.commandOf(args);
-    if (command === null || command.internal) return 'unknown';
+    if (command === null || command.internal || command.isSentinelOnly) return 'unknown';
     if (!hasArity(command, this.part)) return 'arity';
     return this.rights === null || denialOf(this.rights, command, this.part, this.c.table) === null;
   }
@@ -151,7 +151,8 @@ export class Run implements ScriptHost {
   private replyTo(command: Command | null, resp3: boolean): ScriptBytes {
     const { c, part, reply } = this;
     if (command === null && isAbsent(part.lower(0))) return this.refuse(null, new OwnError(UNKNOWN));
-    if (command === null || command.internal) return this.refuse(null, new ReplyError(UNKNOWN));
+    if (command === null || command.internal || command.isSentinelOnly)
+      return this.refuse(null, new ReplyError(UNKNOWN));
     const { name } = command;
     if (!hasArity(command, part)) return this.reject(command, WRONG_NUMBER);
     // Redis lets scripts call the search commands.

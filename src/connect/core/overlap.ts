@@ -2,7 +2,7 @@
  * Lets a subscriber hear each message once while it moves. For a moment both its links are subscribed. The messages of
  * the old link pass at once. Those of the new link wait until the old one has closed, and pass unless they are repeats.
  *
- * A message is known by its bytes and its id. Nodes of 0.9.0 give no ids, so equal messages may then count as repeats.
+ * A message is known by its bytes and its id. A plain Redis gives no ids, so equal messages may then count as repeats.
  */
 import type { Link } from './link.ts';
 

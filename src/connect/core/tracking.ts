@@ -94,9 +94,7 @@ export class Tracking {
     if (at < 0) return null;
     const id = Number(words[at]);
     const all = [...this.told].filter(({ toldIds }) => [...toldIds.values()].includes(id));
-    // Nodes of 0.9.0 give the same ids, so the circuit that has this one at the same node is meant.
-    const isHere = ({ circuit: { link } }: Tracking) => link?.host === this.circuit.link?.host && link?.id === id;
-    return all.find(isHere) ?? (all.length === 1 ? all[0] : null);
+    return all.length === 1 ? all[0] : null;
   }
 
   /** Returns a `CLIENT TRACKING` with the id that its receiver has now. */

@@ -67,7 +67,7 @@ export class Host implements Known, ProbeListener {
     return this.probe !== null;
   }
 
-  /** False if the server is known to lack the goodbye, as Redis and 0.9.0 do. */
+  /** False if the server is known to lack the goodbye, as Redis does. */
   get maySayGoodbye(): boolean {
     return this.report?.saysGoodbye ?? this.probe?.refusal !== 'command';
   }

@@ -5,7 +5,7 @@
  * Each message is stored as two items: one for lookup by the message's name (its idempotency id), and one sorted by
  * entry id. Both are written in the same event as the entry, so every replica that has the entry also knows the
  * message. A message's age is measured from the time in its entry id, and a message that is too old no longer counts as
- * a duplicate. Nodes that run 0.4.0 store these items but ignore them.
+ * a duplicate.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { FieldSet } from '../btree/field-set.ts';

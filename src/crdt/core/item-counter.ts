@@ -12,8 +12,8 @@
  * - A *step* holds the sum of one run, which is the item's value if the step has no siblings. A step with siblings also
  *   keeps the result that its command returned. That result is the value while the siblings stay the same, because
  *   floats are rounded after each increment.
- * - A *result* entry copies the base and all runs. It is written for the counts of streams. Releases before 0.7.0
- *   also write it for other items, while their cluster has a node of 0.4.0.
+ * - A *result* entry copies the base and all runs. It is written for the counts of streams. The files of releases
+ *   before 0.7.0 may have it for other items too.
  *
  * In a sorted set the values are scores, which are stored in `num` and added as doubles.
  *
@@ -143,7 +143,7 @@ function noSums(runs = new Map<string, Run>()): Sums {
   return { actor: 0, hlc: 0, base: '0', runs, step: undefined };
 }
 
-/** Encodes the counter data as an entry's `aux`. The parts that version 0.4.0 does not read come last. */
+/** Encodes the counter data as an entry's `aux`. The parts that the entries of 0.4.0 lack come last. */
 function encodeSums(sums: Sums, form: number): string {
   const w = scratch;
   w.reset();

@@ -140,7 +140,7 @@ export const ITEM_KINDS: Readonly<Record<number, string>> = {
   [BLOOM]: BLOOM_ITEMS,
 };
 
-/** Returns true for the types that Redis implements in modules (JSON and Bloom filters). Version 0.4.0 lacks them. */
+/** Returns true for the types that Redis implements in modules (JSON and Bloom filters). */
 export const isModuleType = (type: number) => type > STREAM;
 
 /** Returns the `notify-keyspace-events` class letter of a collection type. */

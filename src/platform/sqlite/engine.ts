@@ -50,9 +50,8 @@ import { sqliteDriver } from './libraries.ts';
 import { longSuffixes } from './long-batches.ts';
 import { isSound, putMeta, readMeta } from './meta.ts';
 import { IDENTITY, NodeFile } from './node-file.ts';
-import { prepareMove, RowMover } from './row-mover.ts';
 import { RowReader } from './row-reader.ts';
-import { clearDatabase, DATA_SCHEMA, deleteOrphans, moveRows, type Orphan, writeRows } from './rows.ts';
+import { addNewColumns, clearDatabase, DATA_SCHEMA, deleteOrphans, moveRows, type Orphan, writeRows } from './rows.ts';
 import { WalRecovery } from './wal-recovery.ts';
 import { WalSync } from './wal-sync.ts';
 
@@ -117,7 +116,6 @@ export class SqliteEngine extends RowReader implements Engine {
   /** The backups in progress. */
   private readonly backups = new Set<Backup>();
   private listener: EngineListener | null = null;
-  readonly upgrade: RowMover;
   /** Releases the write connection, which `beginRows` has taken. Null if no transaction is open. */
   private endRows: (() => void) | null = null;
   /** The open transaction's free disk space at its beginning, its bytes so far, and on a tight disk its orphans. */
@@ -140,7 +138,6 @@ export class SqliteEngine extends RowReader implements Engine {
     this.groupLogs = new GroupLogsFile(this.files);
     this.room = new DiskRoom(options.directory, this.data, () => this.listener?.onDiskFull());
     this.journal = new JournalFile(this.files, this.room, this.node);
-    this.upgrade = new RowMover(this.data, options.log, (error) => this.noteError(error));
   }
 
   listen(listener: EngineListener): void {
@@ -171,7 +168,7 @@ export class SqliteEngine extends RowReader implements Engine {
     await this.groupLogs.giveUpWithout([JOURNAL, DATA]);
     for (const name of [JOURNAL, DATA]) await new WalRecovery(this.files, name).recover(this.node.syncingOf(name));
     await this.journal.open();
-    await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL', prepareMove);
+    await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL', addNewColumns);
     await this.room.giveUpLog();
     await this.room.letShrink();
     this.orphans = (await this.metaOf(this.data)).get(ORPHANS);
@@ -184,7 +181,6 @@ export class SqliteEngine extends RowReader implements Engine {
     await this.journal.fitToDisk();
     this.groupLogs.walPages = this.room.walPages(MAX_WAL_PAGES, GROUP_LOG_DIVISOR * 4096);
     await this.openReader(this.options.cacheBytes);
-    await this.upgrade.open();
   }
 
   async keepRoom(): Promise<Room> {
@@ -216,7 +212,7 @@ export class SqliteEngine extends RowReader implements Engine {
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.upgrade.stop(), this.rollbackRows()]);
+    await this.rollbackRows();
     await Promise.allSettled([...this.backups].map((backup) => backup.end()));
     await this.reader.close();
     await this.data.inTurn(() => this.data.close());
@@ -373,9 +369,7 @@ export class SqliteEngine extends RowReader implements Engine {
   // ------------------------------------------------------------------ reading
 
   protected noteError(error: unknown): void {
-    if (!isCorrupt(error)) return;
-    this.upgrade.giveUp();
-    this.listener?.onDamage((error as Error).message);
+    if (isCorrupt(error)) this.listener?.onDamage((error as Error).message);
   }
 
   // ------------------------------------------------------------------ backups and checks

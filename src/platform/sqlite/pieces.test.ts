@@ -1,7 +1,7 @@
 // @isolation shared
 /**
  * Long values: they are read back as they were written, make a small file, and leave nothing behind. Those of earlier
- * releases are moved in steps, and no step changes what is read.
+ * releases are read from their rows.
  */
 
 import assert from 'node:assert/strict';
@@ -10,7 +10,6 @@ import * as os from 'node:os';
 import * as path from 'node:path';
 import { after } from 'node:test';
 import { crc32 } from 'node:zlib';
-import { eventually } from '../../../compat-tests/harness/waiting.ts';
 import type { Engine, RowBatch } from '../../ports/engine.ts';
 import { TooManyBytes } from '../../ports/engine.ts';
 import { POSITIONS } from '../../ring/position.ts';
@@ -227,7 +226,7 @@ for (const what of ['keys', 'leaves'])
 
 // ---------------------------------------------------------------------- files of 0.3.0 and older
 
-/** Rows of more than two steps. Some keys have entries. */
+/** Some of these keys have entries, and the others are never written again. */
 const OLD_NAMES = [
   ...NAMES,
   ...Array.from({ length: 400 }, (_, i) => ({ db: 0, pos: (i + 1) * 2 ** 40, key: `k${i}` })),
@@ -270,17 +269,6 @@ async function oldDirectory(schema: number, canShrink: boolean): Promise<{ direc
   return { directory, model };
 }
 
-async function finish({ upgrade }: SqliteEngine): Promise<void> {
-  while (upgrade.state !== 'done') assert.notEqual(await upgrade.step(), null);
-}
-
-const longRowsIn = (directory: string) =>
-  withFile(directory, (file) =>
-    file.all(
-      'SELECT key FROM keys WHERE length(state) > 500 UNION SELECT key FROM entries WHERE length(payload) > 500',
-    ),
-  );
-
 for (const [schema, canShrink] of cases<[number, boolean]>(
   [[4, true]],
   [
@@ -288,115 +276,35 @@ for (const [schema, canShrink] of cases<[number, boolean]>(
     [3, true],
   ],
 ))
-  scaledTest(
-    `rows of schema ${schema} are moved between writes, kills and a backup, and their room is returned`,
-    async () => {
-      let { directory, model } = await oldDirectory(schema, canShrink);
-      const random = new SeededRandom(schema);
-      let engine = await open(directory);
-      if (!canShrink) await engine['data'].exec('DROP TABLE ballast');
+  scaledTest(`rows of schema ${schema} are read beside new ones, also after a kill and from a backup`, async () => {
+    let { directory, model } = await oldDirectory(schema, canShrink);
+    const random = new SeededRandom(schema);
+    let engine = await open(directory);
+    assert.deepEqual(await contents(engine), await contents(model));
+    for (const way of ['kill', 'backup', 'kill']) {
+      const batch = randomBatch(random);
+      for (const one of [engine, model]) await write(one, batch);
+      const copy = freshDirectory();
+      if (way === 'backup') await engine.backup(copy);
+      else fs.cpSync(directory, copy, { recursive: true });
+      await engine.close();
+      engine = await open((directory = copy));
       assert.deepEqual(await contents(engine), await contents(model));
-      let steps = 0;
-      for (; engine.upgrade.state !== 'done'; steps++) {
-        // they take turns
-        const batch = randomBatch(random);
-        await Promise.all([engine.upgrade.step(), write(engine, batch), write(model, batch)]);
-        if (steps < 3) {
-          const copy = freshDirectory();
-          if (steps === 1) await engine.backup(copy);
-          else fs.cpSync(directory, copy, { recursive: true });
-          await engine.close();
-          engine = await open((directory = copy));
-          assert.equal(engine.upgrade.state, 'running');
-        }
-        assert.deepEqual(await contents(engine), await contents(model));
-      }
-      assert.ok(steps > 5);
-      assert.equal(await engine.verify(), null);
-      await engine.close();
-      assert.deepEqual(await longRowsIn(directory), []);
-      const [{ bytes }] = await withFile(directory, (file) =>
-        file.all<{ bytes: number }>('SELECT total(length(bytes)) AS bytes FROM pieces'),
-      );
-      assert.ok(sizeOf(directory) < 1.4 * bytes, `${sizeOf(directory)} bytes for ${bytes}`);
-      engine = await open(directory);
-      assert.equal(engine.upgrade.state, 'done');
-      await engine.close();
-    },
-  );
+    }
+    assert.equal(await engine.verify(), null);
+    await engine.close();
+  });
 
-longTest("a file that can't shrink is rewritten in the end, and goes on taking writes", async () => {
-  const { directory, model } = await oldDirectory(1, false);
-  const engine = await open(directory);
-  await engine['data'].exec('DROP TABLE ballast');
-  await finish(engine);
-  assert.ok(sizeOf(directory) < 4 * MB);
-  const batch = randomBatch(new SeededRandom(6));
-  for (const one of [engine, model]) await write(one, batch);
-  assert.deepEqual(await contents(engine), await contents(model));
-  assert.equal(await engine.verify(), null);
-  await engine.close();
-});
-
-longTest('damaged rows stay damaged when they are moved, and a full disk only makes the move wait', async (t) => {
+longTest('the checksums of schema 4 show damaged rows', async () => {
   const { directory } = await oldDirectory(4, true);
   await withFile(directory, (file) =>
-    file.exec(`UPDATE keys SET crc = crc + 1 WHERE key = x'6b31'; UPDATE keys SET deadline = 1 WHERE key = x'6b32';
-      UPDATE keys SET pos = pos + 1 WHERE key = x'6b33'`),
+    file.exec(`UPDATE keys SET crc = crc + 1 WHERE key = x'6b31'; UPDATE keys SET deadline = 1 WHERE key = x'6b32'`),
   );
   const engine = await open(directory);
-  const before = await contents(engine);
   const damaged = (await engine.range(0, 2 ** 40, POSITIONS - 1, MB)).filter((row) => row.state.length === 0);
   assert.deepEqual(
     damaged.map((row) => row.key),
     ['k1', 'k2'],
   );
-  t.mock.method(fs.promises, 'statfs', async () => ({ bavail: 100, bsize: 4096 }), { times: 1 });
-  assert.equal(await engine.upgrade.step(), null);
-  assert.equal(engine.upgrade.state, 'waiting for room');
-  // the room goes in the middle of a step
-  await engine['data'].exec('PRAGMA max_page_count = 1');
-  await engine['data'].exec(`CREATE TEMP TRIGGER fill AFTER INSERT ON pieces
-    BEGIN INSERT INTO meta VALUES (hex(randomblob(8)), zeroblob(${MB}), 0); END`);
-  await assert.rejects(engine.upgrade.step(), /SQLITE_FULL/);
-  assert.deepEqual(await contents(engine), before);
-  await engine['data'].exec('PRAGMA max_page_count = 1000000; DROP TRIGGER fill');
-  await finish(engine);
-  assert.deepEqual(await contents(engine), before);
-  await engine.close();
-  assert.deepEqual(await longRowsIn(directory), []);
-});
-
-test('rows that are out of order are not moved', async () => {
-  const { directory } = await oldDirectory(4, true);
-  const bytes = fs.readFileSync(dataOf(directory));
-  // the highest byte but one of its place, which stands before its name
-  for (let at = bytes.indexOf('k200'); at >= 0; at = bytes.indexOf('k200', at + 1)) bytes[at - 7] ^= 4;
-  fs.writeFileSync(dataOf(directory), bytes);
-  const engine = await open(directory);
-  const names = () => engine['reader'].all('SELECT pos, key FROM keys');
-  const before = await names();
-  await assert.rejects(finish(engine), /SQLITE_CORRUPT/);
-  assert.deepEqual(await names(), before);
   await engine.close();
 });
-
-longTest(
-  'the upgrade goes on by itself, leaves a huge value where it is, and the log tells of its start and its end',
-  async () => {
-    const { directory } = await oldDirectory(4, true);
-    const log = new QuietLog();
-    const engine = await open(directory, log);
-    await engine['data'].exec(
-      `INSERT INTO entries VALUES (0, 9, x'6b', x'', zeroblob(8), 1, zeroblob(${9 * MB}), NULL)`,
-    );
-    engine.upgrade.start();
-    await eventually(() => assert.notEqual(engine.upgrade.state, 'running'));
-    assert.equal(engine.upgrade.state, 'done');
-    assert.ok(engine.upgrade.rows > 400);
-    assert.match(JSON.stringify(log.lines), /upgraded in the background.*are upgraded/);
-    assert.equal((await engine.entries(0, 9, 'k'))[0].payload.length, 9 * MB);
-    await engine.close();
-    assert.deepEqual(await longRowsIn(directory), [{ key: Buffer.from('k') }]);
-  },
-);

@@ -40,6 +40,17 @@ export const DATA_SCHEMA = `
   ${PIECES_SCHEMA}
   ${META_SCHEMA}`;
 
+/**
+ * Gives the tables of 0.3.0 and older the columns of schema 5, which takes no time. Their long values stay in the rows
+ * until those are written again, because a row is readable in both forms.
+ */
+export async function addNewColumns(file: Handle): Promise<void> {
+  const columns = await file.all<{ name: string }>('PRAGMA table_info(keys)');
+  if (columns.some(({ name }) => name === 'at')) return;
+  await file.exec(`ALTER TABLE keys ADD COLUMN at INTEGER; ALTER TABLE entries ADD COLUMN at INTEGER;
+    ALTER TABLE keys ADD COLUMN mark_batch INTEGER; ALTER TABLE keys ADD COLUMN mark_offset INTEGER`);
+}
+
 // ---------------------------------------------------------------------- writing
 
 /**
@@ -149,8 +160,8 @@ function deletion(table: string, columns: string[], name: string): string[] {
   ];
 }
 
-export const KEY_NAME = ['db', 'pos', 'key'];
-export const ENTRY_NAME = [...KEY_NAME, 'field', 'actor', 'hlc'];
+const KEY_NAME = ['db', 'pos', 'key'];
+const ENTRY_NAME = [...KEY_NAME, 'field', 'actor', 'hlc'];
 const NAMED_KEY = 'j.value->>0, j.value->>1, substr(?1, (j.value->>2) + 1, j.value->>3)';
 const NAMED_ENTRY = `${NAMED_KEY}, substr(?1, (j.value->>4) + 1, j.value->>5),
   substr(?1, (j.value->>6) + 1, ${ACTOR_BYTES}), j.value->>7`;

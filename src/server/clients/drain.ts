@@ -86,10 +86,12 @@ export class Drain {
 
   /**
    * Holds back the new commands of all clients. Resolves, with the function that ends the hold, when all are at rest.
+   * The Sentinel port still answers, or a client would learn of a new master only after its held commands have run.
    */
   async hold(): Promise<() => void> {
     const release = this.connections.input.holdNewInput();
-    await this.settle([...this.server.clients.values()], HOLD.rest);
+    const held = [...this.server.clients.values()].filter((client) => !client.isSentinel);
+    await this.settle(held, HOLD.rest);
     await this.sleep(READ_MS);
     return release;
   }

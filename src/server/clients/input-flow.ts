@@ -89,8 +89,9 @@ export class InputFlow {
     if (limits.isDue) limits.enforce(this.dispatch.now);
     if (!state.takesCommands) return;
     if (this.thaw?.stops(client, buf, start, end)) state.hold(HOLD.freeze);
-    if ((this.rests > 0 || state.phase === 'dismissed') && client.isBetweenRequests)
-      state.hold(this.rests > 0 ? HOLD.rest : HOLD.end);
+    const mustRest = this.rests > 0 && !client.isSentinel;
+    if ((mustRest || state.phase === 'dismissed') && client.isBetweenRequests)
+      state.hold(mustRest ? HOLD.rest : HOLD.end);
     if (!state.isHeld(QUEUED) && this.output.holdsTooMuchFor(client)) this.holdBack(client);
     if (input.buffer === null && state.mayRun && !client.suspension.isWaiting) {
       const at = this.execute(client, buf, start, end);
@@ -408,7 +409,7 @@ export class InputFlow {
 
   // ------------------------------------------------------------------ HOLD.rest and HOLD.freeze
 
-  /** Stops each client's input at its next request. Returns the function that lets the input run. */
+  /** Stops the input of each client of the ports for data at its next request. Returns the function that ends that. */
   holdNewInput(): () => void {
     this.rests++;
     return () => {

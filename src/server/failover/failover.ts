@@ -1,7 +1,6 @@
 /**
- * Moves clients to another node when this node stops or is cut off, and tells them when a peer has gone. The rules are
- * in `services/failover/referral`, `master-election` and `switch-master`. This file carries them out in the right
- * order.
+ * Moves clients to another node when this node stops or is cut off. The rules are in `services/failover/referral` and
+ * `master-election`. This file carries them out in the right order.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Server } from '../../services/context.ts';
@@ -9,12 +8,11 @@ import { PreferredNode } from '../../services/failover/preferred-node.ts';
 import type { Referral } from '../../services/failover/referral.ts';
 import { successorOf } from '../../services/failover/standing.ts';
 import type { Client } from '../../session/client.ts';
-import { CHANNEL } from '../../session/subscriptions.ts';
 import type { Drain } from '../clients/drain.ts';
 import { MasterElection } from './master-election.ts';
 import { MultiplexerRoles } from './multiplexer-roles.ts';
 import { ShardSubscriptions } from './shard-subscriptions.ts';
-import { SWITCH_MASTER, SwitchMaster } from './switch-master.ts';
+import { SwitchMaster } from './switch-master.ts';
 
 /** A stopping node serves for this many ms after it has sent its clients away. */
 export const SERVE_MS = 1000;
@@ -35,7 +33,6 @@ export class Failover {
   private readonly cluster: Cluster;
   private readonly referral: Referral;
   private readonly drain: Drain;
-  private readonly switchMaster: SwitchMaster;
 
   constructor(server: Server, cluster: Cluster, referral: Referral, drain: Drain) {
     this.server = server;
@@ -44,16 +41,14 @@ export class Failover {
     this.drain = drain;
     this.preferredNode = new PreferredNode(cluster);
     cluster.preferredNode = this.preferredNode;
-    this.switchMaster = new SwitchMaster(server, cluster, drain);
     const hasPort = server.config.num('sentinel-port') > 0;
-    this.election = hasPort ? new MasterElection(server, cluster, this.switchMaster) : null;
+    this.election = hasPort ? new MasterElection(server, cluster, new SwitchMaster(server, cluster, drain)) : null;
     this.roles = this.election && new MultiplexerRoles(server, cluster, this.election, drain);
   }
 
   /** The server calls this every `CRON_MS`, with the monotonic time. */
   cron(now: number): void {
     this.preferredNode.update(now);
-    this.switchMaster.check(now);
     this.election?.check(now);
     this.roles?.check(now);
     this.shardSubscriptions.check(this.server, this.cluster);
@@ -74,7 +69,8 @@ export class Failover {
     await Promise.all([cluster.stopping.announce(), handOver()]);
     const resigned = this.election?.resign();
     const sendsAway = hasClients() && successorOf(cluster, cluster.self) !== null;
-    await Promise.all([resigned, sendsAway && this.switchMaster.publish([cluster.self], () => referral.beginStop())]);
+    if (sendsAway) referral.beginStop();
+    await resigned;
     if (!sendsAway) return false;
     await cluster.sleep(SERVE_MS);
     const until = server.clock.monotonic() + EXTRA_SERVE_MS;
@@ -86,7 +82,7 @@ export class Failover {
   private onCutOff(): void {
     const { server } = this;
     server.log.warn(
-      { to: this.referral.target?.slice(0, 8) },
+      {},
       'this node has lost its peers and refuses all writes, so it sends its clients away. Check the network and the peers',
     );
     void this.drain.sendAway([...server.clients.values()].filter((client) => !this.belongsHere(client)));
@@ -97,7 +93,6 @@ export class Failover {
    * listens to this node as a Sentinel: Jedis would connect again, and follow this node's guess even to a dead node.
    */
   private belongsHere(client: Client): boolean {
-    const isListener = client.subscriptions?.names[CHANNEL].has(SWITCH_MASTER) ?? false;
-    return isListener || client.isSentinel || client.isMonitor || client.isTool;
+    return client.isSentinel || client.isMonitor || client.isTool;
   }
 }

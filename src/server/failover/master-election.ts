@@ -80,6 +80,7 @@ export class MasterElection implements Election {
     const { cluster } = this;
     const { ring, peers, readiness, self } = cluster;
     this.checkedAt = now;
+    this.switchMaster.check(now);
     this.forgetOtherCluster();
     this.checkFitness(now);
     const isAware = ring.layout !== null && !readiness.isStarting && !cluster.status.isExpelled;
@@ -172,7 +173,7 @@ export class MasterElection implements Election {
     const { named, master } = this;
     if (this.state !== 'current' || master === null || master === named) return;
     this.named = master;
-    if (named !== '') this.switchMaster.tell(named, master, true);
+    if (named !== '') this.switchMaster.tell(named, master);
   }
 
   // ------------------------------------------------------------------ the exchange

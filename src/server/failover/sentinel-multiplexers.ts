@@ -102,7 +102,7 @@ export class SentinelMultiplexers {
   }
 
   private listeningHosts(): Set<string> {
-    const audience = this.server.channels.localAudience(NEW_SENTINEL, true);
+    const audience = this.server.channels.sentinelAudience(NEW_SENTINEL);
     return new Set(audience.filter((client) => client.subscriptions!.names[CHANNEL].has(NEW_SENTINEL)).map(hostOf));
   }
 

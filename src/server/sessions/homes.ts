@@ -28,7 +28,7 @@ import { Renewal } from './renewal.ts';
 import { WithheldErrors } from './withheld-errors.ts';
 
 export const NOT_OFFERED = new ReplyError(
-  'NOSESSION this node has no majority, a member runs an older release, or there is neither a key group nor write-min-nodes 2',
+  'NOSESSION this node has no majority, or there is neither a key group nor write-min-nodes 2',
 );
 /** The id of the record of a session's end, which is above every mark. */
 const LAST_MARK = 2 ** 52;

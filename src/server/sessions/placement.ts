@@ -3,7 +3,6 @@
  * the key groups. A missing record proves nothing across a change of either, because it may be in another place.
  */
 import { hash32 } from '../../base/hash.ts';
-import { SESSIONS_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Runner } from '../execution/runner.ts';
 
@@ -15,7 +14,6 @@ export const [NO_KEYS, GROUP_KEYS, ALL_KEYS] = [0, 1, 2];
 export class Placement {
   private seen = { signature: -1, since: 0 };
   private ofRing = { epoch: -1, owners: 0, isReplicated: false };
-  private ofPeers = { epoch: -1, hasOlder: false };
   private readonly runner: RunnerView;
   private readonly cluster: Cluster | null;
 
@@ -32,7 +30,7 @@ export class Placement {
   get coverage(): number {
     const { cluster } = this;
     if (this.isAlone) return ALL_KEYS;
-    if (cluster!.ring.layout === null || this.hasOlderPeer) return NO_KEYS;
+    if (cluster!.ring.layout === null) return NO_KEYS;
     if (cluster!.routes.writeMin() > 1 && this.ring.isReplicated) return ALL_KEYS;
     return cluster!.groups.all.length > 0 ? GROUP_KEYS : NO_KEYS;
   }
@@ -40,16 +38,6 @@ export class Placement {
   /** A hash of the nodes that hold keys. */
   get owners(): number {
     return this.ring.owners;
-  }
-
-  /** An older node would run a forwarded command without its stamp. A node without a link gets no command. */
-  private get hasOlderPeer(): boolean {
-    const { peers } = this.cluster!;
-    if (this.ofPeers.epoch !== peers.epoch) {
-      const hasOlder = [...peers.byId.values()].some(({ link }) => link !== null && link.version < SESSIONS_VERSION);
-      this.ofPeers = { epoch: peers.epoch, hasOlder };
-    }
-    return this.ofPeers.hasOlder;
   }
 
   private get ring() {

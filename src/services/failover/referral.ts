@@ -1,5 +1,5 @@
 /**
- * Decides when this node sends its clients to another node. `SENTINEL`, the slot map and `cluster-redirects` follow it.
+ * Decides when this node sends its clients to another node. The slot map and `cluster-redirects` follow it.
  *
  * A node refers its clients for one of two reasons:
  *
@@ -12,7 +12,7 @@
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
-import { hasLostMajority, lacksPeersForWrites, successorOf } from './standing.ts';
+import { hasLostMajority, lacksPeersForWrites } from './standing.ts';
 
 /** A node is cut off when it has been without a majority, and has refused all writes, for this many ms. */
 export const CUT_OFF_MS = 2000;
@@ -32,19 +32,6 @@ export class Referral {
   constructor(cluster: Cluster, keys: { readonly groups: KeyGroups }) {
     this.cluster = cluster;
     this.keys = keys;
-  }
-
-  /** The node that clients should use instead of this node, or null if they should stay. */
-  get target(): string | null {
-    const { cluster, reason } = this;
-    if (reason === null) return null;
-    if (reason === 'stopping') return successorOf(cluster, cluster.self);
-    // The other side names the same node, unless that node is down. A node that refuses connections probably is.
-    const mayBeUp = (id: string) => !cluster.peers.isHealthy(id) && !cluster.peers.byId.get(id)?.isGone;
-    return (
-      successorOf(cluster, cluster.self, mayBeUp) ??
-      successorOf(cluster, cluster.self, (id) => !cluster.peers.isHealthy(id))
-    );
   }
 
   /** Refers all clients from now on, because this node is stopping. */

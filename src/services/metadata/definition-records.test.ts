@@ -30,7 +30,7 @@ async function manyDefinitions() {
   const change = (id: string, value: string | null) => {
     entries.set(id, { value, timestamp: ++timestamp, by: '' });
     records.note(id, entries.get(id)!);
-    return records.saveChanges(entries.size, encodeAll);
+    return records.saveChanges(encodeAll);
   };
   await records.saveAll(encodeAll());
   return { disk, entries, records, encodeAll, change };
@@ -55,6 +55,14 @@ test('recent changes do not return after the whole record has forgotten them', a
   const { disk, entries, records, encodeAll, change } = await manyDefinitions();
   await change('0 gone', '[]');
   await change('0 kept', '[]');
+  entries.delete('0 gone');
+  await records.saveAll(encodeAll());
+  assert.deepEqual(await readDefinitions(disk), entries);
+});
+
+test('a dropped definition does not return when the whole record has its earlier bytes again', async () => {
+  const { disk, entries, records, encodeAll, change } = await manyDefinitions();
+  await change('0 gone', '[]');
   entries.delete('0 gone');
   await records.saveAll(encodeAll());
   assert.deepEqual(await readDefinitions(disk), entries);

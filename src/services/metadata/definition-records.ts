@@ -2,8 +2,8 @@
  * Stores the definitions of search indexes in the node's metadata.
  *
  * One record has all entries. Rewriting it for each change would be slow with many indexes, so a second record then
- * holds the entries that have changed since. That record names the checksum of the first, and counts only beside it. A
- * change therefore always writes a single record.
+ * holds the entries that have changed since. That record names the checksum of the first, and counts only beside it. So
+ * a crash between the writes of the two records leaves either the old entries or the new ones.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { crcOf } from '../../base/hash.ts';
@@ -12,10 +12,6 @@ import { readEntries, type SettingEntries, type SettingEntry, writeEntries } fro
 
 export const INDEXES_META = 'indexes';
 const RECENT_META = 'indexes.recent';
-/**
- * Up to this many indexes and aliases are all in the whole record, because 0.6.0 allows so many and reads only that.
- */
-const MAX_ALWAYS_WHOLE = 256 + 1024;
 /** With this many recent entries, the whole record is rewritten. */
 const MAX_RECENT = 512;
 
@@ -48,28 +44,33 @@ export class DefinitionRecords {
 
   /**
    * Resolves when the noted changes are on disk.
-   * @param live the number of entries that are no tombstones
    * @param encodeAll returns the whole record
    */
-  async saveChanges(live: number, encodeAll: () => Buffer): Promise<void> {
-    if (live <= MAX_ALWAYS_WHOLE) return this.saveAll(encodeAll());
+  async saveChanges(encodeAll: () => Buffer): Promise<void> {
     while (this.writingWhole !== null) await this.writingWhole.catch(() => {});
     if (this.checksum === null || this.recent.size >= MAX_RECENT) return this.saveAll(encodeAll());
-    const w = new ByteWriter();
-    w.u53(this.checksum);
-    writeEntries(w, this.recent);
-    await this.engine.setMeta(RECENT_META, w.toBuffer());
+    await this.writeRecent(this.checksum, this.recent);
   }
 
   async saveAll(whole: Buffer): Promise<void> {
     this.recent.clear();
     this.checksum = null;
-    const writing = (this.writingWhole = this.engine.setMeta(INDEXES_META, whole));
+    const checksum = checksumOf(whole);
+    // The whole record may return to the bytes that an earlier recent record names, so that record is emptied too.
+    const writing = this.engine.setMeta(INDEXES_META, whole).then(() => this.writeRecent(checksum, new Map()));
+    this.writingWhole = writing;
     try {
       await writing;
-      if (this.writingWhole === writing) this.checksum = checksumOf(whole);
+      if (this.writingWhole === writing) this.checksum = checksum;
     } finally {
       if (this.writingWhole === writing) this.writingWhole = null;
     }
+  }
+
+  private writeRecent(checksum: number, entries: SettingEntries): Promise<void> {
+    const w = new ByteWriter();
+    w.u53(checksum);
+    writeEntries(w, entries);
+    return this.engine.setMeta(RECENT_META, w.toBuffer());
   }
 }

@@ -51,8 +51,6 @@ export class Definitions {
   readonly map: ReplicatedMap<SettingEntry>;
   /** An estimate of what all entries take, in bytes. */
   private bytes = 0;
-  /** The number of entries that are no tombstones. */
-  private live = 0;
   private readonly records: DefinitionRecords;
   private readonly deps: Deps;
   private readonly onChange: (id: string, value: string | null) => void;
@@ -72,7 +70,7 @@ export class Definitions {
       readFromBus: (r) => readEntries(r),
       merge: (theirs, own, id) => (this.isVoid(id, theirs.timestamp) ? null : lastWriterWins(theirs, own)),
       pieceBytes: PIECE_BYTES,
-      saveChanges: () => this.records.saveChanges(this.live, () => this.encodeAll()),
+      saveChanges: () => this.records.saveChanges(() => this.encodeAll()),
       apply: (id, entry, old) => {
         store.hlc.observe(entry.timestamp);
         this.records.note(id, entry);
@@ -126,14 +124,13 @@ export class Definitions {
     const bytes = sign * bytesOfEntry(id, value);
     this.bytes += bytes;
     this.deps.definitionMemory.add(bytes);
-    if (value !== null) this.live += sign;
   }
 
   /** Forgets old tombstones, counts the remaining entries, and returns them as they are stored. */
   private encodeAll(): Buffer {
     this.map.forgetOldTombstones();
     this.deps.definitionMemory.add(-this.bytes);
-    this.bytes = this.live = 0;
+    this.bytes = 0;
     for (const [id, entry] of this.map.entries) this.count(id, entry, 1);
     return this.map.encode();
   }

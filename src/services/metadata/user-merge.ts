@@ -146,8 +146,8 @@ export function withHistory(change: SettingEntry, old: UserEntry, words: readonl
   const revoked = latestRevocations([...before.revoked, ...taken.map((x) => [x, timestamp] as const)], before.epoch);
   const seenOf = (own: readonly string[]) => new Map([...revoked].filter(([grant]) => own.includes(grant)));
 
-  // A change of only the passwords must not undo a concurrent restriction. Its rules still get the next timestamp, because
-  // 0.7.0 ignores the passwords of an entry whose rules are as old as its epoch.
+  // A change of only the passwords must not undo a concurrent restriction. So its rules get only the next
+  // timestamp, with which they replace the register that they were made from.
   const setsOnlyPasswords = old.value !== null && !!words?.length && words.every((word) => PASSWORD_RULE.test(word));
   const rulesTimestamp = setsOnlyPasswords ? before.rules.timestamp + 1 : timestamp;
   const rules = { value, timestamp: rulesTimestamp, seen: seenOf([ON]), lastRemoval: 0 };
@@ -186,8 +186,8 @@ function readRegister(r: ByteReader): Register {
 }
 
 /**
- * Writes the users' histories, or nothing if there are none. They must come last in a message or file, because 0.5.0
- * stops reading before them.
+ * Writes the users' histories, or nothing if there are none. They must come last in a message or file, because a
+ * reader takes the end of the bytes to mean that there are none.
  */
 export function writeHistories(w: ByteWriter, entries: ReadonlyMap<string, UserEntry>): void {
   const histories = [...entries].flatMap(([name, { history }]) => (history === undefined ? [] : { name, ...history }));

@@ -63,7 +63,7 @@ export type Mark = typeof BEGIN | typeof END;
 /** In place of a connection's id, for what a node publishes itself. */
 export const NO_CONNECTION = 0;
 
-/** In place of a message's number, for a message that only this node delivers, or that a node of 0.9.0 has sent. */
+/** In place of a message's number, for a message that only this node delivers. */
 const NO_NUMBER = 0;
 /**
  * A process numbers its messages from its start time in ms, multiplied by this factor. No node publishes that many
@@ -333,18 +333,14 @@ export class Channels {
     }
   }
 
-  /** Returns this node's subscribers of a channel, including those with a matching pattern. */
-  localAudience(channel: string, atSentinelPort: boolean): Client[] {
-    if (atSentinelPort)
-      return [...this.sentinelListeners].filter((x) => this.copiesFor(x, CHANNEL, channel, '').length > 0);
-    const patterns = [...this.localSubscribers[PATTERN]].filter(([pattern]) => globMatch(pattern, channel));
-    const sets = [this.localSubscribers[CHANNEL].get(channel), ...patterns.map(([, clients]) => clients)];
-    return [...new Set(sets.flatMap((clients) => [...eachOf(clients)]))];
+  /** Returns a channel's subscribers at `sentinel-port`, including those with a matching pattern. */
+  sentinelAudience(channel: string): Client[] {
+    return [...this.sentinelListeners].filter((x) => this.copiesFor(x, CHANNEL, channel, '').length > 0);
   }
 
-  /** Gives a message of the server's own to the subscribers of this node only. Each may get another text. */
-  tellLocally(channel: string, atSentinelPort: boolean, textFor: (client: Client) => string): void {
-    for (const client of this.localAudience(channel, atSentinelPort)) {
+  /** Gives a message of the server's own to the subscribers at `sentinel-port`. Each may get another text. */
+  tellAtSentinelPort(channel: string, textFor: (client: Client) => string): void {
+    for (const client of this.sentinelAudience(channel)) {
       const { names } = client.subscriptions!;
       const text = textFor(client);
       if (names[CHANNEL].has(channel)) this.give(client, CHANNEL, ['message', channel, text]);
@@ -465,7 +461,7 @@ export class Channels {
     const channel = r.str();
     const message = r.str();
     const connection = r.varint();
-    this.receive(peer.id, connection, kind, channel, message, r.done ? NO_NUMBER : r.varint());
+    this.receive(peer.id, connection, kind, channel, message, r.varint());
   }
 
   /** Publishes a message that a command of a local connection produced while it ran on another node. */

@@ -202,8 +202,7 @@ export class ScriptExchange {
     if (this.awaitsLinks) await this.waitForLinks();
     const reports = new Map<Peer, Stamps>();
     const ask = async (peer: Peer) => {
-      // A node of 0.9.0 needs the byte, because it clears its cache on an empty request.
-      const r = await rpc.call(peer, FORGET_SCRIPTS, (w) => w.u8(1), ANSWER_MS);
+      const r = await rpc.call(peer, FORGET_SCRIPTS, () => {}, ANSWER_MS);
       reports.set(peer, readStamps(r));
     };
     await Promise.allSettled(this.peers().map(ask));

@@ -1,4 +1,4 @@
-/** A simulated cluster whose nodes act as Sentinels, and the clients that the scenes about failover share. */
+/** A simulated cluster, and the clients that the scenes about failover share. */
 import { probePages } from '../../status/probes.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
 import type { SimClient } from '../world/client.ts';
@@ -20,7 +20,7 @@ export interface Session {
 
 export class FailoverScene extends GroupScene {
   constructor(nodes: number, settings: readonly (readonly string[])[] = [], options: Partial<ClusterOptions> = {}) {
-    super(nodes, { ...options, settings: [['sentinel-master-name', 'm'], ...settings] });
+    super(nodes, { ...options, settings });
   }
 
   /** Opens a connection, and sends its first command. */
@@ -37,16 +37,6 @@ export class FailoverScene extends GroupScene {
     return session;
   }
 
-  listenAtAll(): Promise<Session[]> {
-    return Promise.all(this.machines.map((machine) => this.session(machine, 'SUBSCRIBE', '+switch-master')));
-  }
-
-  /** Returns the node that this node names as the master. */
-  async masterAt(at: Machine): Promise<Machine | undefined> {
-    const reply = (await this.call(at, 'SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm')) as string[] | null;
-    return this.machines.find(({ address }) => address === reply?.join(':'));
-  }
-
   /** Returns the hosts that a node's slot map names, as masters or as replicas. */
   async hostsInMap(at: Machine): Promise<string[]> {
     const ranges = (await this.call(at, 'CLUSTER', 'SLOTS')) as [number, number, ...string[][]][];
@@ -60,5 +50,3 @@ export class FailoverScene extends GroupScene {
     return page.whyUnavailable!(new URLSearchParams(query));
   }
 }
-
-export const switchMessage = (from: Machine, to: Machine) => `m ${from.address} ${to.address}`.replaceAll(':', ' ');

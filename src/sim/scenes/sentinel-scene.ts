@@ -1,14 +1,15 @@
 /** A simulated cluster whose nodes have a Sentinel port. */
 import assert from 'node:assert/strict';
-import type { Machine } from '../cluster.ts';
-import { FailoverScene } from './failover-scene.ts';
+import type { ClusterOptions, Machine } from '../cluster.ts';
+import { FailoverScene, type Session } from './failover-scene.ts';
 
 const PORT = 26379;
 export const sentinelOf = ({ host }: Machine) => ({ address: `${host}:${PORT}` }) as Machine;
+export const switchMessage = (from: Machine, to: Machine) => `m ${from.address} ${to.address}`.replaceAll(':', ' ');
 
 export class SentinelScene extends FailoverScene {
-  constructor(nodes: number, settings: string[][] = []) {
-    super(nodes, [['sentinel-port', String(PORT)], ...settings]);
+  constructor(nodes: number, settings: string[][] = [], options: Partial<ClusterOptions> = {}) {
+    super(nodes, [['sentinel-master-name', 'm'], ['sentinel-port', String(PORT)], ...settings], options);
   }
 
   /** A node that has become ready names the master after its next periodic check. */
@@ -33,12 +34,15 @@ export class SentinelScene extends FailoverScene {
     return [...named][0]!;
   }
 
+  listenAt(machines: readonly Machine[]): Promise<Session[]> {
+    return Promise.all(machines.map((machine) => this.session(sentinelOf(machine), 'SUBSCRIBE', '+switch-master')));
+  }
+
   /** Resolves with the master, the other nodes, and a listener at each of those. */
   async begin() {
     await this.time.sleep(2000);
     const master = await this.agreed();
     const others = this.machines.filter((machine) => machine !== master);
-    const listeners = await Promise.all(others.map((m) => this.session(sentinelOf(m), 'SUBSCRIBE', '+switch-master')));
-    return { master, others, listeners };
+    return { master, others, listeners: await this.listenAt(others) };
   }
 }

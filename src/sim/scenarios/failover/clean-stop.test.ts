@@ -6,8 +6,9 @@ import { slotOf } from '../../../ring/slots.ts';
 import { SERVE_MS } from '../../../server/failover/failover.ts';
 import type { Machine } from '../../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../../effort.ts';
-import { DURABLE, FailoverScene, REDIRECTING, switchMessage } from '../../scenes/failover-scene.ts';
+import { DURABLE, FailoverScene, REDIRECTING } from '../../scenes/failover-scene.ts';
 import { GROUPS, GroupScene } from '../../scenes/group-scene.ts';
+import { SentinelScene, switchMessage } from '../../scenes/sentinel-scene.ts';
 
 const KEYS = Array.from({ length: 40 }, (_, i) => `key${i}`);
 
@@ -18,19 +19,17 @@ async function msToStop(scene: FailoverScene, machine: Machine): Promise<number>
 }
 
 test('all nodes name one successor once, and the stopping node serves for another second', () => {
-  const scene = new FailoverScene(3);
+  const scene = new SentinelScene(3, [['cluster-enabled', 'yes']]);
   return scene.play(async () => {
-    const [node, ...others] = scene.machines;
-    const listeners = await scene.listenAtAll();
+    const { master: node, others } = await scene.begin();
+    const listeners = await scene.listenAt(scene.machines);
     const user = await scene.session(node, 'PING');
-    const goRedis = await scene.session(node, 'CLIENT', 'SETINFO', 'LIB-NAME', 'go-redis(,go1.26)');
     const stopped = scene.stop(node);
-    await scene.time.waitFor('the message', () => listeners[0].heard.length > 0, 1000, 1);
+    await scene.time.waitFor('the message', () => listeners.every(({ heard }) => heard.length > 0), 1000, 1);
     const toldAt = scene.time.monotonic();
     assert.equal(scene.probe(node, '/ready'), 'it is stopping');
-    const successor = (await scene.masterAt(node))!;
+    const successor = await scene.agreed(others);
     assert.ok(others.includes(successor));
-    assert.equal(await goRedis.send('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm'), null);
     for (const machine of scene.machines)
       assert.deepEqual(await scene.hostsInMap(machine), others.map(({ host }) => host).sort());
     assert.equal(await user.send('INCR', 'n'), 1);
@@ -43,23 +42,19 @@ test('all nodes name one successor once, and the stopping node serves for anothe
 });
 
 test('no node names a successor that is stopping too', () => {
-  const scene = new FailoverScene(3);
+  const scene = new SentinelScene(3);
   return scene.play(async () => {
-    const [a, b, last] = scene.machines;
-    const listeners = await scene.listenAtAll();
-    await Promise.all([scene.stop(a), scene.stop(b)]);
-    for (const { heard } of listeners) {
-      assert.ok(heard.length > 0);
-      for (const message of heard) assert.ok([a, b].some((from) => message === switchMessage(from, last)));
-    }
+    const { master, others, listeners } = await scene.begin();
+    await Promise.all([scene.stop(master), scene.stop(others[0])]);
+    for (const { heard } of listeners) assert.deepEqual(heard, [switchMessage(master, others[1])]);
   });
 });
 
 longTest('a command does not run if its client drops the connection because of the message', () => {
-  const scene = new FailoverScene(3, [], { appendfsync: 'always' });
+  const scene = new SentinelScene(3, [], { appendfsync: 'always' });
   return scene.play(async () => {
-    const [node, other] = scene.machines;
-    const listener = await scene.session(node, 'SUBSCRIBE', '+switch-master');
+    const { master: node, others } = await scene.begin();
+    const [listener] = await scene.listenAt([node]);
     const sessions = await Promise.all(KEYS.slice(0, 8).map(() => scene.session(node, 'PING')));
     let hasSwitched = false;
     listener.client.onMessage = () => {
@@ -73,7 +68,7 @@ longTest('a command does not run if its client drops the connection because of t
       })();
     await scene.time.sleep(100);
     await scene.stop(node);
-    assert.deepEqual(await scene.call(other, 'MGET', ...KEYS.slice(0, 8)), counts.map(String));
+    assert.deepEqual(await scene.call(others[0], 'MGET', ...KEYS.slice(0, 8)), counts.map(String));
   });
 });
 

@@ -7,8 +7,7 @@ import { askNode, statusOf } from '../../../cli/cluster/status.ts';
 import { ABSENCE_MS, CALM_MS, type ClusterView, PreferredNode } from '../../../services/failover/preferred-node.ts';
 import type { Machine } from '../../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../../effort.ts';
-import { switchMessage } from '../../scenes/failover-scene.ts';
-import { SentinelScene } from '../../scenes/sentinel-scene.ts';
+import { SentinelScene, switchMessage } from '../../scenes/sentinel-scene.ts';
 
 test('a returning lead waits for 10, 20 and 40 s, and for 10 s again after a calm time', () => {
   const world = { coordinator: 'a', down: '' };

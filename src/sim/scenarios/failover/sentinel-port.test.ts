@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { OVERDUE_MS, UNFIT_MS } from '../../../server/failover/master-election.ts';
 import { cases, longTest, scaledTest, test } from '../../effort.ts';
-import { DURABLE, switchMessage } from '../../scenes/failover-scene.ts';
-import { SentinelScene, sentinelOf } from '../../scenes/sentinel-scene.ts';
+import { DURABLE } from '../../scenes/failover-scene.ts';
+import { SentinelScene, sentinelOf, switchMessage } from '../../scenes/sentinel-scene.ts';
 import { ErrorReply } from '../../world/resp-reader.ts';
 
 type Fault = 'stop' | 'kill' | 'pause' | 'isolate' | 'powerCut';
@@ -27,6 +27,8 @@ for (const [nodes, fault] of cases<[number, Fault]>(
     return s.play(async () => {
       const { master, others, listeners } = await s.begin();
       const ofDowns = await s.session(sentinelOf(others[0]), 'SUBSCRIBE', '+sdown');
+      const byPattern = await s.session(sentinelOf(others[0]), 'PSUBSCRIBE', '+sw*');
+      const atDataPort = await s.session(others[0], 'PSUBSCRIBE', '*');
       const ended = s[fault](master);
       await s.time.sleep(NOTICE_MS[fault]);
       const successor = await s.agreed(others);
@@ -40,7 +42,8 @@ for (const [nodes, fault] of cases<[number, Fault]>(
           assert.ok([successor, undefined].includes(await s.namedAt(master).catch(() => undefined)));
       await healed;
       assert.equal(await s.agreed(), successor);
-      for (const { heard } of listeners) assert.deepEqual(heard, [switchMessage(master, successor)]);
+      for (const { heard } of [...listeners, byPattern]) assert.deepEqual(heard, [switchMessage(master, successor)]);
+      assert.deepEqual(atDataPort.heard, []);
       assert.equal(ofDowns.heard.length, 1);
       assert.match(String(ofDowns.heard[0]), new RegExp(`master \\w+ ${master.host} \\d+$`));
     });
@@ -114,6 +117,26 @@ longTest('a master that stops has answered every command that it has run before 
   });
 });
 
+test('a master that stops names its successor at its own port before it runs the held commands', () => {
+  const s = new SentinelScene(3);
+  return s.play(async () => {
+    const { master, others } = await s.begin();
+    const [listener] = await s.listenAt([master]);
+    const known = await s.session(sentinelOf(master), 'PING');
+    const writer = await s.session(master, 'PING');
+    const stopped = s.stop(master);
+    await s.time.waitFor('the message', () => listener.heard.length > 0, 1000, 1);
+    void writer.send('INCR', 'n');
+    // As node-redis does, the client asks again, and then drops its connection with the command in flight.
+    const named = (await s.namedAt(master))!;
+    assert.ok(others.includes(named));
+    assert.deepEqual(await known.send('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm'), named.address.split(':'));
+    writer.client.drop();
+    await stopped;
+    assert.equal(await s.call(named, 'GET', 'n'), null);
+  });
+});
+
 for (const nodes of cases([4], [2, 3]))
   for (const askedAt of ['itself', 'a peer'])
     scaledTest(`a master of ${nodes} that is told to leave by ${askedAt} has answered all that it has run`, () => {
@@ -182,6 +205,25 @@ longTest('a master that can neither write nor resign is replaced by its peers', 
   });
 });
 
+test('the port for data does not know SENTINEL, in a transaction or a script either', () => {
+  const s = new SentinelScene(3);
+  return s.play(async () => {
+    const { send } = await s.session(s.machines[0], 'PING');
+    assert.equal(await send('SENTINEL'), "-ERR unknown command 'SENTINEL'");
+    assert.deepEqual(await send('COMMAND', 'INFO', 'sentinel'), [null]);
+    assert.deepEqual(await send('COMMAND', 'LIST', 'FILTERBY', 'PATTERN', 'sentinel*'), []);
+    const unknown = "-ERR unknown command 'sentinel', with args beginning with: 'masters' ";
+    assert.equal(await send('sentinel', 'masters'), unknown);
+    assert.deepEqual([await send('MULTI'), await send('sentinel', 'masters')], ['OK', unknown]);
+    assert.match(String(await send('EXEC')), /^-EXECABORT /);
+    for (const word of ['masters', 'help'])
+      assert.match(
+        String(await send('EVAL', `return redis.call('sentinel', '${word}')`, '0')),
+        /Unknown Redis command/,
+      );
+  });
+});
+
 test('invalidations can not be redirected to the port', () => {
   const s = new SentinelScene(3);
   return s.play(async () => {
@@ -199,7 +241,7 @@ test('the port serves no data, and hears no message of a client', () => {
     assert.equal(await s.call(at, 'PUBLISH', '+switch-master', 'm a 1 b 2'), 0);
     assert.equal(await s.call(at, 'CONFIG', 'SET', 'requirepass', 'secret'), 'OK');
     assert.deepEqual(at.server!.users.define('default', 'on >secret +@all'), null);
-    assert.equal(at.server!.channels.localAudience('+switch-master', true).length, 1);
+    assert.equal(at.server!.channels.sentinelAudience('+switch-master').length, 1);
     const guest = await s.session(sentinelOf(at), 'PING');
     assert.deepEqual(await guest.send('ROLE'), ['sentinel', ['m']]);
     for (const line of [
@@ -231,7 +273,6 @@ test('a node that knows no master replies with an error only where a client then
     assert.equal(await send('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'another'), null);
     assert.deepEqual(await send('SENTINEL', 'MASTERS'), []);
     assert.equal(await send('SENTINEL', 'MASTER', 'm'), '-ERR No such master with that name');
-    assert.equal(await s.masterAt(master), master);
     assert.equal(await send('sentinel', 'get-master-addr-by-name', 'm'), null, 'as redis-rb 4 asks');
     // Predis 1 gives no name. Ruby's redis-client asks in the same words, but in RESP3.
     const codes = [

@@ -100,7 +100,7 @@ longTest('status advises a group, which then waits for all members', async () =>
   });
 });
 
-test('a node without peers lists its groups, and a node of 0.5.0 is not asked for them', async () => {
+test('a node without peers lists its groups, and a node whose INFO has none is not asked for them', async () => {
   const operator = new Operator(1, ['linearizable-keys', 'all', '*']);
   const [a] = operator.cluster.machines;
   await operator.cluster.play(async () => {

@@ -238,7 +238,7 @@ longTest('directives of nodes and releases that differ are warnings, which pass 
     await o.call(a, 'CONFIG', 'SET', 'write-min-nodes', '4');
     let asked = 0;
     o.hear = ([name], reply) =>
-      name === 'INFO' && asked++ % 3 === 0 ? String(reply).replace(/gramme_version:.*/, 'gramme_version:0.1.0') : reply;
+      name === 'INFO' && asked++ % 3 === 0 ? String(reply).replace(/gramme_version:.*/, 'gramme_version:9.9.9') : reply;
     const { warnings } = await o.awaits(a, ({ ok }) => ok);
     const subjects = warnings.map(({ what }) => what.replace(/(:| between| for).*/, ''));
     assert.deepEqual(subjects, [
