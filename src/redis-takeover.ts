@@ -1,7 +1,7 @@
 /**
  * Imports the RDB or AOF files that Redis or Valkey has left in the data directory. This *takeover* happens at Gramme's
- * first start in that directory, before any client is served. Redis's files are never changed, and later starts ignore
- * them.
+ * first start in that directory, before any client is served. Redis's files are never changed, and later starts do not
+ * read them.
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
@@ -19,6 +19,7 @@ import type { Config } from './config/config.ts';
 import { replaceFile, syncDirectory } from './platform/os/replace-file.ts';
 import { hasStoreFiles } from './platform/sqlite/files.ts';
 import type { Log } from './ports/log.ts';
+import { recordLeftovers, watchLeftovers } from './redis-leftovers.ts';
 import { Argv } from './resp/argv.ts';
 import type { GrammeServer } from './server/server.ts';
 
@@ -26,6 +27,8 @@ import type { GrammeServer } from './server/server.ts';
 const UNFINISHED_MARKER = 'taking-over';
 /** The content of the marker file after an import that has failed and has removed all keys that it had imported. */
 const NOTHING_KEPT = 'nothing was kept';
+const LEFTOVERS =
+  "Redis's files in the data directory are not updated, so SAVE and BGSAVE fail until you move them away. Make backups with gramme backup";
 const PROGRESS_LOG_MS = 5000;
 const MAX_TOGETHER = 1000;
 const DAMAGED = /^ERR (Bad data format|unknown command)/;
@@ -113,6 +116,8 @@ async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<Ta
   // Large keys are written in place and not under a temporary name first. No client can see a partial key yet, and an
   // interrupted import starts again from Redis's files.
   targetWriter.isMirror = true;
+  // An index can be created again from the keys, so its lack does not keep the server from serving.
+  targetWriter.omissions.allowed = ['indexes'];
   targetWriter.pipeline.limits = { ...NO_LIMITS, rename: { bytes: 0, name: 'during a takeover' } };
   // Remove whatever an earlier, interrupted import has left.
   await clearServer(server);
@@ -135,12 +140,22 @@ async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<Ta
 }
 
 /**
- * Imports Redis's files into a standalone server. A cluster node only logs how to import them with `gramme import`.
+ * Deals with Redis's files at a server's start: imports them if that is due, and watches them from then on.
  * @param left The result of `findRedisFiles`.
  */
 export async function takeOver(server: GrammeServer, left: RedisFiles | null): Promise<void> {
-  const { config, log, store } = server;
+  const { config, log } = server;
   const directory = path.resolve(config.get('dir'));
+  await importOnce(server, directory, left);
+  if (config.get('engine') === 'memory') return;
+  config.leftovers = watchLeftovers(directory, config);
+  const files = config.leftovers().map(({ name }) => name);
+  if (files.length > 0) log.warn({ files }, LEFTOVERS);
+}
+
+/** Imports Redis's files into a standalone server. A cluster node only logs how to import them with `gramme import`. */
+async function importOnce(server: GrammeServer, directory: string, left: RedisFiles | null): Promise<void> {
+  const { config, log, store } = server;
   if (left === null || hasPeers(config)) await giveUpUnfinished(server, directory);
   if (left === null && config.get('preload-file') !== '')
     log.warn({}, 'preload-file is read only by the first start in a data directory. To load it now, use gramme import');
@@ -165,6 +180,7 @@ export async function takeOver(server: GrammeServer, left: RedisFiles | null): P
   await store.syncJournal();
   const { failed } = targetWriter;
   if (failed > 0) await store.loss.note(`${failed} of Redis's keys or commands could not be taken over`);
+  await recordLeftovers(directory, namesIn(left));
   await removeMarker(directory);
   logImportEnd(log, targetWriter);
   store.loss.tell();
@@ -193,9 +209,9 @@ async function removeMarker(directory: string): Promise<void> {
 }
 
 function logImportEnd(log: Log, targetWriter: TargetWriter): void {
-  const { keys, changes, failed } = targetWriter;
+  const { keys, changes, failed, omissions } = targetWriter;
   const facts = { keys, changes, failed };
-  if (failed > 0)
+  if (failed + omissions.count('indexes') > 0)
     log.warn(
       facts,
       "not everything could be taken over (see the warnings above); Redis's files are unchanged, so keep them",

@@ -32,7 +32,7 @@ test('with the first node down, only the commands on the cluster move', async (t
     ['commit'],
     ['repair'],
     ['group', 'add', 'locks', 'lock:', '--dry-run'],
-    ['backup', join(folder, 'all'), '--cluster'],
+    ['backup', join(folder, 'all')],
     ['export', join(folder, 'dump.rdb')],
     ['import', join(folder, 'dump.rdb')],
   ]) {
@@ -45,7 +45,7 @@ test('with the first node down, only the commands on the cluster move', async (t
     ['ping'],
     ['may-stop'],
     ['leave'],
-    ['backup', join(folder, 'one')],
+    ['backup', join(folder, 'one'), '--node'],
     ['status', '--host', '127.0.0.1'],
     ['status', '--port', String(dead)],
     ['status', '--url', `redis://${at(dead)}`],

@@ -18,7 +18,7 @@ import { launchTool } from '../harness/tool.ts';
 import { fails, runHere, succeeds } from '../harness/tool-here.ts';
 import { eventually } from '../harness/waiting.ts';
 import { linesOf, write } from './random-writes.ts';
-import { onDisk } from './support.ts';
+import { FEW_PARTITIONS, onDisk } from './support.ts';
 
 /** In the long run there are more than the tool reads and writes at once. */
 const ITEMS = scaled(20, 1100);
@@ -98,7 +98,7 @@ const backedUp = shared(async (scope) => {
   await fill(original);
   const expected = await contents(original);
   const monday = newPath('monday');
-  await succeeds('backup', monday, '--cluster', ...cluster.node(1).at);
+  await succeeds('backup', monday, ...cluster.node(1).at);
   return { cluster, original, expected, monday };
 });
 
@@ -111,7 +111,8 @@ async function startTarget(scope: Scope, directory?: string) {
 scaledTest("a cluster's backup comes back on another number of nodes, and leaves nothing on its own", async (t) => {
   const { cluster, expected, monday } = await backedUp();
   const node = await startNode(t);
-  await succeeds('restore', monday, ...node.at);
+  const { code, said } = await runHere('restore', monday, ...node.at);
+  assert.deepEqual([code, /users and settings are left out/.test(said)], [0, true], said);
   await expectAll(await node.connect(), expected);
   for (const { directory } of cluster.nodes) await eventually(() => assert.deepEqual(stagedIn(directory), []));
   await fails(/is not empty/, 'backup', monday, '--cluster', ...cluster.node(0).at);
@@ -210,6 +211,7 @@ test("one node's backup becomes a data directory, and a password may have any le
   await succeeds('backup', backup, '--cluster', ...node.at, '-a', 'schlüssel');
   const { code, out } = await runHere('restore', backup, '--dir', data);
   assert.deepEqual([code, ...out.split('\n', 2)], [0, `restored  ${backup}`, `into      ${data}`]);
+  assert.deepEqual(openToOthers(data), []);
   assert.equal(await (await startTarget(t, data)).target.get('only'), 'here');
 
   // Only the owner may read a backup, also in a directory that others may enter.
@@ -235,11 +237,31 @@ longTest(
     fs.rmSync(path.join(backup, 'gramme-backup.sha256'));
     await fails(/different clusters/, 'restore', monday, backup, '--check');
     const data = path.join(base, 'données');
+    // A backup that has been through other storage may have any modes.
+    for (const file of fs.readdirSync(backup)) fs.chmodSync(path.join(backup, file), 0o644);
     await succeeds('restore', backup, '--dir', data);
+    assert.deepEqual(openToOthers(data), []);
     await fails(/exists; restore into an empty/, 'restore', backup, '--dir', data);
     assert.equal(await (await startTarget(t, data)).target.get('only'), 'here');
   },
 );
+
+longTest('the backup of a server that was restored from a member is whole if the member had all keys', async (t) => {
+  const cluster = await startNodes(t, { count: 2, mode: 'process', directives: FEW_PARTITIONS });
+  await cluster.node(0).call('SET', 'k', 'v');
+  const [first, data, second] = ['first', 'data', 'second'].map(newPath);
+  await succeeds('backup', first, '--node', ...cluster.node(0).at);
+  await succeeds('restore', first, '--dir', data);
+  await succeeds('backup', second, ...(await startTarget(t, data)).node.at);
+  await succeeds('restore', second, '--check');
+});
+
+longTest('an export of a server that was restored from a member with some of the keys fails', async (t) => {
+  const [{ cluster, monday }, data] = [await backedUp(), newPath('data')];
+  await succeeds('restore', path.join(monday, cluster.node(0).id), '--dir', data);
+  const node = await startNode(t, { directives: { ...onDisk(data), 'cluster-partitions': 8 } });
+  await fails(/may not show all keys/, 'export', newPath('dump.rdb'), '--allow-missing', 'siblings', ...node.at);
+});
 
 test('a download is for one connection, gives only its own files, and ends with the connection', async () => {
   const member = (await backedUp()).cluster.node(0);
@@ -288,8 +310,11 @@ test('without a member no backup is made, and the tool names it', async () => {
   await cluster.settled();
   const backup = newPath('tuesday');
   const why = new RegExp(`needs every member:\\s+127.0.0.1:${cluster.node(1).port}`);
-  await fails(why, 'backup', backup, '--cluster', '-p', String(cluster.node(0).port));
+  await fails(why, 'backup', backup, '-p', String(cluster.node(0).port));
   assert.ok(!fs.existsSync(backup));
+  const { code, said } = await runHere('backup', backup, '--node', ...cluster.node(0).at);
+  assert.deepEqual([code, /only one node's data/.test(said)], [0, true], said);
+  await succeeds('restore', backup, '--check', '--partial');
 });
 
 test('the systemd unit lets the server write where the docs send backups and the configuration', () => {

@@ -30,7 +30,13 @@ longTest('a backup is refused until the log is in the store, and recover reads t
   lost.pause();
   await assert.rejects(survivor.call('SET', 'balance:new', '2'), /it may have run/);
   await lost.kill();
-  await fails(/group money has no majority.* DYNAMO GROUPS FORCE money/, 'backup', join(work, 'early'), ...survivor.at);
+  await fails(
+    /group money has no majority.* DYNAMO GROUPS FORCE money/,
+    'backup',
+    join(work, 'early'),
+    '--node',
+    ...survivor.at,
+  );
 
   await survivor.kill();
   const lines = join(work, 'keys.jsonl');
@@ -57,7 +63,7 @@ longTest('a backup is refused until the log is in the store, and recover reads t
   await survivor.restart();
   await survivor.call('DYNAMO', 'GROUPS', 'FORCE', 'money');
   await eventually(async () => assert.equal(await survivor.call('GET', 'balance:new'), '2'));
-  await succeeds('backup', join(work, 'whole'), ...survivor.at);
+  await succeeds('backup', join(work, 'whole'), '--node', ...survivor.at);
   await target.call('FLUSHALL');
   await succeeds('restore', join(work, 'whole'), '--partial', ...target.at);
   assert.deepEqual(await target.call('MGET', 'balance:old', 'balance:new'), ['1', '2']);

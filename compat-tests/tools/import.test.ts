@@ -127,7 +127,9 @@ test('as a replica during writes, and back; existing keys are only replaced with
   await fill(theirs);
   await succeeds('import', redis.url, ...gramme.at);
   await ours.set('text', 'mine');
-  assert.match((await runHere('import', redis.url, ...gramme.at)).said, /left alone, for they were there +17/);
+  const { code, said } = await runHere('import', redis.url, ...gramme.at);
+  assert.match(said, /left alone, for they were there +17/);
+  assert.equal(code, 1);
   assert.equal(await ours.get('text'), 'mine');
   const tool = follow(t, redis, gramme, '--replace');
   await tool.printed('up to date');

@@ -70,7 +70,7 @@ test('libraries that the user may not list are a failure, and the keys are copie
   assert.equal(await target.call('GET', 'k'), '1');
   await fails(why, 'export', join(freshDirectory(), 'dump.rdb'), ...source.at);
   // A replica gets the libraries with the snapshot.
-  await succeeds('import', source.url, ...target.at);
+  await succeeds('import', source.url, '--replace', ...target.at);
 
   const tool = follow(t, source, target, '--scan', '--replace');
   await tool.printed('up to date');

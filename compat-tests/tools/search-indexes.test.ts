@@ -41,12 +41,17 @@ const node = async (scope: Scope, directives: Directives = FEW_PARTITIONS) =>
   connected(scope, await startNode(scope, { directives }));
 type Node = Pick<Awaited<ReturnType<typeof node>>, 'ask'>;
 
+const ALLOWED = ['--allow-missing', 'indexes'];
+
 /** Runs the tool, which must succeed, and returns what it has printed. */
 async function outputOf(...args: string[]): Promise<string> {
   const { code, said } = await runHere(...args);
   assert.equal(code, 0, said);
   return said;
 }
+
+/** Imports a source of which some indexes can't be copied, and returns what the tool has printed. */
+const partialImport = (...args: string[]) => outputOf('import', ...args, ...ALLOWED);
 
 const EVERY_KIND = [
   [
@@ -143,7 +148,7 @@ test('the commands of an append-only file are replayed, and a drop deletes no ke
   const to = await node(t);
   const expected = await to.ask(OUTCOME).then(() => indexesOf(to));
   await to.ask('FLUSHALL');
-  const said = await outputOf('import', appendOnlyFile(HISTORY), ...to.at);
+  const said = await partialImport(appendOnlyFile(HISTORY), ...to.at);
   assert.deepEqual(await indexesOf(to), expected);
   for (const line of [/"zones" is left out: .*GEOSHAPE/, /FT.SYNUPDATE "idx" is left out/, /"a" was dropped with its/])
     assert.match(said, line);
@@ -168,10 +173,13 @@ longTest(
     const file = appendOnlyFile(
       'FT.CREATE idx SCHEMA f TAG; FT.ALTER idx SCHEMA ADD g TAG; FT.ALIASADD both idx; FT.DROPINDEX other',
     );
-    assert.match(await outputOf('import', file, ...to.at), /index "idx" is left alone.*alias "both" is left alone/s);
+    assert.match(
+      await outputOf('import', file, '--keep', ...to.at),
+      /index "idx" is left alone.*alias "both" is left alone/s,
+    );
     assert.deepEqual(await indexesOf(to), before);
     const refused = appendOnlyFile('FT.CREATE idx SCHEMA area GEOSHAPE');
-    assert.match(await outputOf('import', refused, '--replace', ...to.at), /"idx" is left out: .*GEOSHAPE/);
+    assert.match(await partialImport(refused, '--replace', ...to.at), /"idx" is left out: .*GEOSHAPE/);
     assert.deepEqual(await indexesOf(to), before);
     await succeeds('import', file, '--replace', ...to.at);
     const replaced = await indexesOf(to);
@@ -183,7 +191,7 @@ longTest(
 longTest('an index in a database that the target lacks does not stop the keys', async (t) => {
   const [from, to] = [await node(t), await node(t, { ...FEW_PARTITIONS, databases: 2 })];
   await from.ask('SET k v; SELECT 3; FT.CREATE far SCHEMA f TAG');
-  assert.match(await outputOf('import', from.url, ...to.at), /"far" of database 3 is left out: .*no database 3/);
+  assert.match(await partialImport(from.url, ...to.at), /"far" of database 3 is left out: .*no database 3/);
   assert.equal(await to.ask('GET k'), 'v');
 });
 
@@ -202,10 +210,10 @@ longTest('a copy of Gramme follows the changes of its indexes', async (t) => {
 longTest('a Redis without search loads the file, and an import names what it lacks', { skip: noRedis }, async (t) => {
   const [from, directory] = [await node(t), freshDirectory()];
   await from.ask('HSET k f a; FT.CREATE idx SCHEMA f TAG');
-  await succeeds('export', join(directory, 'dump.rdb'), '--for', '7.0', ...from.at);
+  await succeeds('export', join(directory, 'dump.rdb'), '--for', '7.0', ...ALLOWED, ...from.at);
   const redis = await connected(t, await startRedis(t, { directory }));
   assert.equal(await redis.ask('HGET k f'), 'a');
-  assert.match(await outputOf('import', from.url, ...redis.at), /"idx" is left out: the target has no search/);
+  assert.match(await partialImport(from.url, '--keep', ...redis.at), /"idx" is left out: the target has no search/);
 });
 
 // ---------------------------------------------------------------------- the replies of other servers
@@ -276,7 +284,7 @@ test('indexes are rebuilt from the replies of Redis and Valkey, or named with th
     old: infoOf('HASH', '', field('v', 'VECTOR')),
   });
   const to = await node(t);
-  const said = await outputOf('import', source, ...to.at);
+  const said = await partialImport(source, ...to.at);
   for (const line of [/"zones" is left out: .*GEOSHAPE/, /"half" is left out/, /"old" .*its algorithm/, /FT.ALIASADD/])
     assert.match(said, line);
   assert.doesNotMatch(said, /private format/);
@@ -293,7 +301,7 @@ longTest('a replica replays the changes of indexes, also those that FT.INFO has 
   const source = await startSource(t, { idx }, commandsIn(`DEL k; ${HISTORY}; FT.SYNUPDATE last 1 a b`));
   const [model, to] = [await node(t), await node(t)];
   await model.ask(OUTCOME);
-  const tool = follow(t, { url: source }, to.server);
+  const tool = follow(t, { url: source }, to.server, ...ALLOWED);
   await tool.printed('FT.SYNUPDATE "last"');
   await interrupt(tool);
   assert.deepEqual(await indexesOf(to), await indexesOf(model));

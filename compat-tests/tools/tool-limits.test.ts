@@ -76,7 +76,7 @@ async function allOf({ redis }: Node): Promise<unknown> {
 async function saved({ port }: Node): Promise<{ backup: string; snapshot: string }> {
   const [backup, snapshot] = ['backup', 'dump.rdb'].map((name) => join(freshDirectory(), name));
   await succeeds('backup', backup, '--port', port);
-  await succeeds('export', snapshot, '--port', port);
+  await succeeds('export', snapshot, '--allow-missing', 'siblings', '--port', port);
   return { backup, snapshot };
 }
 

@@ -78,6 +78,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       cluster_trouble: "Why this node may not show all of its cluster's keys.",
       clock_trouble: 'What is wrong with the clock of this node or of a peer. The metric is 1 while something is.',
       clock_error_ms: "How far this machine's clock is ahead of the time that the node uses.",
+      redis_files: "[Redis's files](../MIGRATING.md#take-over-a-directory) that still lie in `dir`.",
       disk_trouble: 'Why the disk refuses writes.',
       disk_size_bytes: 'The size of the file system that has the data.',
       disk_free_bytes: 'The free space that the node may use on it.',

@@ -4,7 +4,7 @@
  * stopped.
  */
 
-import { type Command, InvalidArgumentError } from 'commander';
+import { type Command, InvalidArgumentError, Option } from 'commander';
 import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../services/stats/top-limits.ts';
 import { type BenchOptions, bench } from './bench.ts';
 import { unlessSilent } from './client/connection.ts';
@@ -27,6 +27,7 @@ import { emptyProgram, runProgram } from './program.ts';
 import { addProxyCommand } from './proxy/command.ts';
 import { addBackupCommands } from './recover/backup.ts';
 import { type RecoverOptions, recover } from './recover/recover.ts';
+import { ALLOWABLE } from './redis-files/omissions.ts';
 import { type TopCommandOptions, top } from './top/command.ts';
 
 /** Returns a parser for an option whose value is a whole number within these limits. */
@@ -44,6 +45,17 @@ function amount(text: string): number {
   if (Number(text) >= 0) return Number(text);
   throw new InvalidArgumentError('It must be a number from 0 on.');
 }
+
+/** Returns the option that lets a copy succeed although it lacks something. It may be repeated. */
+const allowMissing = () =>
+  new Option(
+    '--allow-missing <kinds>',
+    `exit with 0 although these are left out, separated by commas: ${ALLOWABLE.join(', ')}`,
+  ).argParser((text: string, earlier: string[] = []) => {
+    const kinds = text.split(',').map((kind) => kind.trim().toLowerCase());
+    if (kinds.every((kind) => ALLOWABLE.some((known) => known === kind))) return [...earlier, ...kinds];
+    throw new InvalidArgumentError(`The kinds are ${ALLOWABLE.join(', ')}.`);
+  });
 
 /** Adds the options for a source whose TLS differs from the target's. */
 const sourceOptions = (command: Command) =>
@@ -141,6 +153,13 @@ export async function main(argv: string[]): Promise<number> {
       .argument('<source>', `${URL_FORM}; or a file: dump.rdb, appendonly.aof, or the folder appendonlydir`)
       .option('--follow', 'go on with what changes there until ^C, so that programs can be moved without downtime')
       .option('--replace', 'replace keys, search indexes and aliases that are there already')
+      .addOption(
+        new Option('--keep', 'exit with 0 although the target keeps keys, libraries or indexes of its own').conflicts([
+          'replace',
+          'follow',
+        ]),
+      )
+      .addOption(allowMissing())
       .option('--recopy', 'with --follow: copy everything again whenever changes were missed, whatever that destroys')
       .option('--scan', 'read the keys one by one: for servers that take no replicas'),
   ).action(async (from: string, options: ImportOptions) => {
@@ -159,6 +178,7 @@ export async function main(argv: string[]): Promise<number> {
   onNode('export', 'write all that is there into a snapshot, which Redis or Valkey reads when it starts')
     .argument('<file>', 'dump.rdb')
     .option('--for <release>', 'the release that is to read it: 7.0, redis-8.2, valkey-9.0')
+    .addOption(allowMissing())
     .action((file: string, options: ExportOptions) => unlessSilent(() => exportTo(file, options)));
   program
     .command('local')

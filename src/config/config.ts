@@ -61,6 +61,12 @@ function sentinelConflict(config: Config): string | null {
   return isNameless ? 'a Sentinel port needs sentinel-master-name' : null;
 }
 
+/** A file or folder of Redis in the data directory, and when it was last written, in ms since 1970. */
+export interface Leftover {
+  name: string;
+  changedMs: number;
+}
+
 export class Config {
   /** Warnings for the log about settings that are accepted but not honoured. */
   readonly warnings: string[] = [];
@@ -78,6 +84,8 @@ export class Config {
 
   /** Set by the code that may access files. */
   aclFile: AclFile | null = null;
+  /** Lists Redis's files in `dir` (`redis-leftovers`); set by the code that may access files. */
+  leftovers: () => Leftover[] = () => [];
   /** The `user` lines of the configuration. */
   users: Setting[] = [];
   userLines: () => string[] = () => [];

@@ -44,6 +44,16 @@ export function problemsOf({ nodes }: ClusterStatus): Problem[] {
 
 const about = (n: NodeStatus, what: string, advice: string): Problem => ({ what: `${n.address} ${what}`, advice });
 
+const LEFTOVER_ADVICE =
+  'make backups with gramme backup, and move these files away; SAVE and BGSAVE fail until then (docs/MIGRATING.md)';
+
+/** Finds the nodes that still have Redis's files. That is only a warning, because the files are the way back. */
+export function leftoverWarnings(nodes: readonly NodeStatus[]): Problem[] {
+  return nodes
+    .filter((n) => n.redisFiles !== '')
+    .map((n) => about(n, `has Redis's files, which it does not update: ${n.redisFiles}`, LEFTOVER_ADVICE));
+}
+
 /** The second line of advice for a member that may be lost. Its replacement keeps the number of copies. */
 const IF_LOST =
   'if it is lost for good, replace it (docs/MEMBERS.md): start a new node, then gramme plan --remove ID and gramme commit';

@@ -47,6 +47,8 @@ export interface NodeStatus
   damage: string;
   /** Why the node may lack keys that its cluster has, or ''. */
   doubt: string;
+  /** The names of the files that Redis has left in the node's data directory, or ''. */
+  redisFiles: string;
   /** The space on the node's disk, or null if the node has no disk or does not report it. */
   room: DiskRoom | null;
   /** What the node's commands have waited for in the last minutes. */

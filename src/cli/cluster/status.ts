@@ -25,7 +25,7 @@ import { askEvents, eventTime, eventWords, mergeEvents, type NodeEvents } from '
 import { groupAdviceOf, prefixWord } from './group-advice.ts';
 import { groupChangeWords } from './group-change.ts';
 import { askGroups, type GroupView, groupProblemsOf, groupsOf, latestGroupChange } from './groups.ts';
-import { problemsOf } from './problems.ts';
+import { leftoverWarnings, problemsOf } from './problems.ts';
 import { type Reason, whyNot } from './reachability.ts';
 import { securityFindingsOf } from './security.ts';
 import { askChangedSettings, settingFindingsOf, settingLines } from './settings.ts';
@@ -120,6 +120,7 @@ function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | '')
     disk: info['disk_trouble'] ?? '',
     damage: /^(ok|running)$/.test(info['integrity_check'] ?? 'ok') ? '' : info['integrity_check'],
     doubt: info['cluster_trouble'] ?? '',
+    redisFiles: info['redis_files'] ?? '',
     room: roomOf(info),
     waits: waitsOf(info),
     background: backgroundOf(info),
@@ -176,7 +177,7 @@ export async function statusOf(
     moving,
     hints: nodes.reduce((sum, n) => sum + Object.values(n.hints).reduce((a, b) => a + b, 0), 0),
     problems: [],
-    warnings: diskFindings(nodes, 'warning'),
+    warnings: [...diskFindings(nodes, 'warning'), ...leftoverWarnings(nodes)],
     advice: [],
     waits: largestWaits(nodes),
     events: mergeEvents(new Map([...answered].map(([id, { events }]) => [id, events])), nodes),

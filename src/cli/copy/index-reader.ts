@@ -14,6 +14,12 @@ async function* selectDatabases(server: Server): AsyncGenerator<number> {
   for (let db = 0; db < count && (await maySelect(server, db)); db++) yield db;
 }
 
+/** Returns true if the server reports indexes in `INFO`, which shows them even if it hides `FT._LIST`. */
+async function countsIndexes(server: Server): Promise<boolean> {
+  const info = infoFields(String(await server.call('INFO', 'everything').catch(() => '')));
+  return Number(info['search_number_of_indexes']) > 0;
+}
+
 /**
  * Returns the indexes of all databases. This function never rejects, because the keys are copied in any case.
  * @param server a connection whose selected database may be changed
@@ -32,7 +38,7 @@ export async function readIndexes(server: Server): Promise<SourceIndexes | Unlis
         }
   } catch (error) {
     // Most servers have no search.
-    if (!isUnknownCommand(error)) return { whyUnlisted: (error as Error).message };
+    if (!isUnknownCommand(error) || (await countsIndexes(server))) return { whyUnlisted: (error as Error).message };
   }
   return found;
 }

@@ -4,9 +4,11 @@
  * An index or alias that the target had before is changed only with `--replace`. No command from here deletes a key.
  * A running source's indexes are read later than its snapshot begins, so a replayed command may find its work done.
  */
-import type { Definition } from '../../search/index/schema.ts';
+import { isDeepStrictEqual } from 'node:util';
+import { ReplyError } from '../../base/errors.ts';
+import { type Definition, parseSchema } from '../../search/index/schema.ts';
 import { isUnknownCommand, type Reply, type Words } from '../client/connection.ts';
-import { keyName } from '../redis-files/omissions.ts';
+import { keyName, nameInDatabase } from '../redis-files/omissions.ts';
 import type { IndexName, SearchIndex, SourceIndexes } from '../redis-files/search-indexes.ts';
 import { definitionIn } from './index-info.ts';
 
@@ -16,15 +18,27 @@ export interface IndexTarget {
   say(line: string): void;
   /** Reports that an index, an alias or a change is not at the target. `what` begins a sentence. */
   leaveOut(what: string, why: string): void;
+  /** Reports that the target keeps its own index or alias, which differs from the source's. */
+  keep(what: string): void;
 }
 
 /** Thrown when the target has refused a command. */
 class RefusalError extends Error {}
 
 const idOf = ({ db, name }: IndexName) => `${db} ${name}`;
-export const titleOf = ({ db, name }: IndexName) => `${keyName(name)}${db === 0 ? '' : ` of database ${db}`}`;
+export const titleOf = ({ db, name }: IndexName) => nameInDatabase(db, name);
 export const indexTitle = (index: IndexName) => `the search index ${titleOf(index)}`;
 const isSame = (a: Definition | undefined, b: Definition) => JSON.stringify(a) === JSON.stringify(b);
+
+/** Returns true if two definitions are known to give the same index, even if only one spells out the defaults. */
+function meansSame(a: Definition | undefined, b: Definition): boolean {
+  try {
+    return a !== undefined && (isSame(a, b) || isDeepStrictEqual(parseSchema(a), parseSchema(b)));
+  } catch (error) {
+    if (error instanceof ReplyError) return false;
+    throw error;
+  }
+}
 
 /** Returns `create` for `FT.CREATE`, and also for Redis's internal forms, such as `FT._CREATEIFNX` and `_FT.CREATE`. */
 const verbOf = (command: string) => command.toLowerCase().replace(/^_?ft\._?|ifn?x$/g, '');
@@ -38,7 +52,7 @@ export class IndexWriter {
   private readonly ownAliases = new Map<string, IndexName & { index: string }>();
   /** The last definition that the source gave for each index, so that an unchanged index is not built again. */
   private readonly given = new Map<string, Definition>();
-  /** The lines that have been printed, so that polling the source does not repeat them. */
+  /** What has been reported, so that polling the source does not repeat it. */
   private readonly said = new Set<string>();
 
   constructor(target: IndexTarget, replaces: boolean) {
@@ -112,7 +126,8 @@ export class IndexWriter {
   }
 
   private keep(title: string): void {
-    this.sayOnce(`${title} is left alone, for the target has one of that name`);
+    if (!this.said.has(title)) this.target.keep(title);
+    this.said.add(title);
   }
 
   /** Forgets the aliases that can't exist because the index does not: its own, and one that had its name. */
@@ -121,9 +136,24 @@ export class IndexWriter {
       if (alias.db === db && (alias.index === name || alias.name === name)) this.ownAliases.delete(id);
   }
 
+  private isReplaceable(index: IndexName): boolean {
+    return this.replaces || this.own.has(idOf(index));
+  }
+
+  /** Returns the definition of the target's index, or undefined if it can't be read. */
+  private definitionOf({ db, name }: IndexName): Promise<Definition | undefined> {
+    return this.call(db, 'FT.INFO', name)
+      .then(definitionIn)
+      .catch(() => undefined);
+  }
+
+  private async aliasesOf({ db, name }: IndexName): Promise<string[]> {
+    return (await this.call(db, 'FT.ALIASLIST', name).catch(() => [])) as string[];
+  }
+
   /** Returns true if an existing index may be changed, and otherwise reports that the index is kept. */
   private mayChange(index: IndexName): boolean {
-    if (this.replaces || this.own.has(idOf(index))) return true;
+    if (this.isReplaceable(index)) return true;
     this.keep(indexTitle(index));
     return false;
   }
@@ -137,8 +167,12 @@ export class IndexWriter {
         // A replayed flush may have deleted an earlier index of this name.
         this.forgetAliases(index);
         await this.create(index, definition);
-      } else if (!isUnchanged && this.mayChange(index)) await this.replace(index, definition);
-      else return;
+      } else if (isUnchanged) return;
+      else if (this.isReplaceable(index)) await this.replace(index, definition);
+      else {
+        if (!meansSame(await this.definitionOf(index), definition)) this.keep(indexTitle(index));
+        return;
+      }
       this.own.set(idOf(index), index);
     });
     if (!isThere) return;
@@ -163,11 +197,9 @@ export class IndexWriter {
   /** Replaces an index and keeps its aliases. If the target refuses the new definition, the old one is put back. */
   private async replace(index: IndexName, definition: Definition): Promise<void> {
     const { db, name } = index;
-    const old = await this.call(db, 'FT.INFO', name)
-      .then(definitionIn)
-      .catch(() => undefined);
+    const old = await this.definitionOf(index);
     if (isSame(old, definition)) return;
-    const aliases = (await this.call(db, 'FT.ALIASLIST', name).catch(() => [])) as string[];
+    const aliases = await this.aliasesOf(index);
     await this.call(db, 'FT.DROPINDEX', name);
     try {
       await this.create(index, definition);
@@ -211,7 +243,7 @@ export class IndexWriter {
         this.ownAliases.set(idOf(alias), { ...alias, index });
       } catch (error) {
         if (!/alias already exists/i.test((error as Error).message)) throw error;
-        this.keep(title);
+        if (!(await this.aliasesOf({ db: alias.db, name: index })).includes(alias.name)) this.keep(title);
       }
     });
   }

@@ -7,7 +7,7 @@ import { RDB_VERSION } from '../../rdb/encoding.ts';
 import { isUnknownCommand, ToolConnection } from '../client/connection.ts';
 import { type Address, CONNECT_MS, infoFields } from '../client/node-options.ts';
 import { valueIn } from '../redis-files/later-formats.ts';
-import { keyName } from '../redis-files/omissions.ts';
+import { keyName, type Omissions } from '../redis-files/omissions.ts';
 import { type SnapshotKey, type SnapshotPart, safeDeadline } from '../redis-files/rdb-reader.ts';
 import { countDatabases } from './databases.ts';
 import { readIndexes } from './index-reader.ts';
@@ -119,11 +119,31 @@ export class KeyReader {
   }
 
   /** Yields the names of a database's keys, in batches. `match` is a pattern for them. */
-  async *names(db: number, match?: string): AsyncGenerator<string[]> {
-    const only = match === undefined ? [] : ['MATCH', match];
+  names(db: number, match?: string): AsyncGenerator<string[]> {
+    return this.walk(db, ['SCAN'], match === undefined ? [] : ['MATCH', match]);
+  }
+
+  /** Records the keys that have siblings now, because a `DUMP` holds only the latest one. Only Gramme has siblings. */
+  async reportSiblings(omissions: Omissions): Promise<void> {
+    const databases = await this.databases();
+    if (!this.isOurs) return;
+    omissions.forgetSiblings();
+    try {
+      for (const db of databases)
+        for await (const names of this.walk(db, ['DYNAMO', 'SIBLINGS'], []))
+          for (const key of names) omissions.noteSiblings(db, key);
+    } catch (error) {
+      const { message } = error as Error;
+      if (!/^(NOPERM|ERR unknown)/.test(message)) throw error;
+      omissions.noteUnlistedSiblings(message);
+    }
+  }
+
+  /** Yields the batches of names that a command with the cursor and the options of `SCAN` gives. */
+  private async *walk(db: number, command: string[], only: string[]): AsyncGenerator<string[]> {
     for (let cursor = '0', isFirst = true; isFirst || cursor !== '0'; isFirst = false) {
       await this.server.call('SELECT', String(db));
-      const [next, names] = (await this.server.call('SCAN', cursor, 'COUNT', String(SCAN_KEYS), only)) as [
+      const [next, names] = (await this.server.call(command, cursor, 'COUNT', String(SCAN_KEYS), only)) as [
         string,
         string[],
       ];

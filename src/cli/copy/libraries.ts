@@ -1,7 +1,7 @@
 /** Reads a server's libraries of functions, and copies their changes. */
 
-import type { Reply, ToolConnection } from '../client/connection.ts';
-import { pairs, printProgress } from '../client/node-options.ts';
+import { isUnknownCommand, type Reply, type ToolConnection } from '../client/connection.ts';
+import { infoFields, pairs, printProgress } from '../client/node-options.ts';
 import type { Pipeline } from './pipeline.ts';
 
 /** The part of `TargetWriter` through which libraries are copied. */
@@ -14,6 +14,9 @@ interface LibraryTarget {
 /** The code of each library, by its name. */
 export type Libraries = Map<string, string>;
 
+/** Returns the name in the first line of a library's code, or '' if that line has none. */
+export const libraryName = (code: string) => /^#!.*?\sname=["']?(\w+)/i.exec(code)?.[1] ?? '';
+
 /**
  * Returns null if the server lacks functions, or does not let this user list them.
  * @param onRefusal is called with the error in the latter case
@@ -22,10 +25,12 @@ export async function readLibraries(
   server: Pick<ToolConnection, 'call'>,
   onRefusal = (why: string) => printProgress(`functions are left out: ${why}`),
 ): Promise<Libraries | null> {
-  const listed = await server.call('FUNCTION', 'LIST', 'WITHCODE').catch((error: Error) => {
-    // Servers before Redis 7.0 lack `FUNCTION`, which needs no warning.
-    if (/^NOPERM/.test(error.message)) onRefusal(error.message);
-    else if (!/unknown command/i.test(error.message)) throw error;
+  const listed = await server.call('FUNCTION', 'LIST', 'WITHCODE').catch(async (error: Error) => {
+    const isDenied = /^NOPERM/.test(error.message);
+    if (!isDenied && !isUnknownCommand(error)) throw error;
+    // Servers before Redis 7.0 lack `FUNCTION`, and have no libraries. Later ones may hide it with `rename-command`.
+    const info = isDenied ? {} : infoFields(String(await server.call('INFO', 'memory').catch(() => '')));
+    if (isDenied || Number(info['number_of_libraries']) > 0) onRefusal(error.message);
     return null;
   });
   const entryOf = (library: Reply) => [String(pairs(library)['library_name']), String(pairs(library)['library_code'])];

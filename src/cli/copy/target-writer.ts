@@ -14,13 +14,13 @@ import type { GroupFacts } from '../../rdb/streams.ts';
 import { RDB } from '../../rdb/values.ts';
 import { listOf, printProgress } from '../client/node-options.ts';
 import { forClients, isOfSearch, makesValkeyFilter, messageIn } from '../redis-files/command-rewrites.ts';
-import { keyName, Omissions } from '../redis-files/omissions.ts';
+import { type KeyGaps, keyName, nameInDatabase, Omissions } from '../redis-files/omissions.ts';
 import { type Format, fitToFormat, NO_PRODUCERS, takesProducers, whyUnfit } from '../redis-files/rdb-formats.ts';
 import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { IndexWriter } from './index-writer.ts';
 import { partsOfValue, withoutTrailer } from './key-parts.ts';
 import { isMissing, KeyReader } from './key-reader.ts';
-import { readLibraries } from './libraries.ts';
+import { libraryName, readLibraries } from './libraries.ts';
 import type { KeyParts, PartRules } from './part-rules.ts';
 import { errorIn, PartsWriter, RenameLimitError, stagingKeyOf, UNFINISHED_MS } from './parts-writer.ts';
 import { type CommandSink, Pipeline } from './pipeline.ts';
@@ -50,6 +50,7 @@ const MAY_BE_EXPIRY = /no such key|out of range|^NOGROUP|key to exist/;
 const MAY_BE_UNFINISHED = `it is there with a TTL of at most ${UNFINISHED_MS / 1000} s, as a large key is that an interrupted run has not finished: run this again when it is gone`;
 const NOT_REPLACED =
   'the target keeps its value, which an interruption would destroy. To overwrite it all the same, delete the key there and run this again';
+const REPLACE_OR_KEEP = "pass --replace to overwrite it, or --keep if the target's may stay";
 /** This many failures are reported one by one. Further ones are only counted. */
 const MAX_COMPLAINTS = 20;
 
@@ -81,10 +82,9 @@ export class TargetWriter {
   changes = 0;
   /** The number of keys that the target already had, and has kept. */
   there = 0;
-  failed = 0;
-  /** The number of hashes that lost the deadlines of their fields, because the target does not support them. */
-  private lostFieldTtls = 0;
-  private readonly omissions = new Omissions((line) => this.say(line));
+  /** The number of keys and commands that have failed, apart from the omissions. */
+  private failures = 0;
+  readonly omissions = new Omissions((line) => this.say(line));
   /**
    * The keys that could not be copied, as database and name. `BF.ADD` on one would create a filter that misses items.
    */
@@ -99,6 +99,8 @@ export class TargetWriter {
   indexes: IndexWriter | null;
   /** True if keys that already exist are replaced. */
   replaces: boolean;
+  /** True if the operator wants what the target already has to stay, so that it is no failure. */
+  keeps = false;
   /**
    * True if the target holds only copies of the source's keys, so that even a large key may be overwritten in place.
    */
@@ -125,6 +127,10 @@ export class TargetWriter {
         ask: (db, ...args) => this.pipeline.askIn(db, ...args),
         say,
         leaveOut: (what, why) => this.omissions.noteIndex(what, why),
+        keep: (what) =>
+          this.keeps
+            ? say(`${what} is left alone, for the target has one of that name`)
+            : this.omissions.noteIndex(what, `the target has another of that name: ${REPLACE_OR_KEEP}`),
       },
       replaces,
     );
@@ -134,32 +140,46 @@ export class TargetWriter {
     return this.format === null;
   }
 
-  reportFailure(what: string, why: string): void {
-    if (++this.failed <= MAX_COMPLAINTS) this.say(`${what}: ${why}`);
-    if (this.failed === MAX_COMPLAINTS) this.say('... further failures are only counted');
+  /** The number of failures, and of the omissions that the operator has not allowed. */
+  get failed(): number {
+    return this.failures + this.omissions.failed;
   }
 
-  /** Reports that the source does not let the tool read its libraries. */
-  readonly leaveOutLibraries = (why: string) => this.reportFailure('the libraries of functions are left out', why);
+  reportFailure(what: string, why: string): void {
+    if (++this.failures <= MAX_COMPLAINTS) this.say(`${what}: ${why}`);
+    if (this.failures === MAX_COMPLAINTS) this.say('... further failures are only counted');
+  }
 
+  /** Reports a key that the target has refused, which no option allows. */
   private leaveOut({ db, key }: Pick<KeyTarget, 'db' | 'key'>, why: string): void {
     this.leftOut.add(`${db} ${key}`);
     this.reportFailure(keyName(key), why);
   }
 
-  private countKey({ db, key, whyNoProducers, rewound }: KeyTarget): void {
+  /** Reports a key whose type or format the tool or the target does not have. */
+  private omit({ db, key }: Pick<KeyTarget, 'db' | 'key'>, why: string): void {
+    this.leftOut.add(`${db} ${key}`);
+    this.omissions.noteKey(db, key, why);
+  }
+
+  /** Counts a key that the target already has, and that therefore lacks the source's value. */
+  private keepKey({ db, key }: KeyTarget): void {
+    this.there++;
+    if (!this.keeps) this.reportFailure(nameInDatabase(db, key), `the target has it already: ${REPLACE_OR_KEEP}`);
+  }
+
+  private countKey(copied: KeyGaps): void {
     this.keys++;
-    this.omissions.noteRewound(db, key, rewound);
-    this.leftOut.delete(`${db} ${key}`);
-    if (whyNoProducers !== undefined) this.omissions.noteProducers(db, key, whyNoProducers);
+    this.leftOut.delete(`${copied.db} ${copied.key}`);
+    this.omissions.noteCopy(copied);
   }
 
   async key(read: SnapshotKey): Promise<void> {
     const given = this.isGramme ? read : withoutTrailer(read);
     const { key, value, version } = given;
-    if (value === null) return this.leaveOut(given, given.why ?? 'it has no value');
+    if (value === null) return this.omit(given, given.why ?? 'it has no value');
     const unfit = whyUnfit(given, this.format);
-    if (unfit !== null) return this.leaveOut(given, unfit);
+    if (unfit !== null) return this.omit(given, unfit);
     const inParts = (refusal?: string) =>
       this.keyInParts(withoutTrailer(given), value.length, (rules) => partsOfValue(value, version, rules), refusal);
     // Strings and documents are sent whole if possible. A server must hold a string in one piece anyway, and a document
@@ -167,23 +187,19 @@ export class TargetWriter {
     const isText = value[0] === RDB.string || moduleTypeOf(value)?.type === DOCUMENT;
     if (value.length > (isText ? this.maxPayloadBytes(key) : this.maxWholeBytes(key))) return inParts();
     const { format, ttlShift } = this;
-    const { key: fits, lost } =
-      format === null && !ttlShift.isOn
-        ? { key: given, lost: false }
-        : fitToFormat(given, format, (at) => ttlShift.of(at, true));
+    const fits = format === null && !ttlShift.isOn ? given : fitToFormat(given, format, (at) => ttlShift.of(at, true));
     await this.pipeline.select(given.db);
     const args = restoreCommand(key, fits.value!, fits.version, ttlShift.of(given.deadline), this.replaces);
     if (this.pipeline.whyTooLong(args) !== null) return inParts();
-    const failed = (why: string) => (why.startsWith('BUSYKEY') ? this.there++ : this.leaveOut(given, why));
+    const failed = (why: string) => (why.startsWith('BUSYKEY') ? this.keepKey(given) : this.leaveOut(given, why));
     if (isSurelyTaken(value)) await this.pipeline.send(args, failed, () => this.countKey(fits));
     else {
       const reply = await this.pipeline.ask(args);
       if (!(reply instanceof Error)) this.countKey(fits);
       else if (TOO_LARGE.test(reply.message)) return inParts(reply.message);
-      else if (reply.message.startsWith('BUSYKEY')) await this.keepLargeKey(key);
+      else if (reply.message.startsWith('BUSYKEY')) await this.keepLargeKey(given);
       else failed(reply.message);
     }
-    if (lost) this.lostFieldTtls++;
   }
 
   /**
@@ -202,7 +218,7 @@ export class TargetWriter {
       const found = errorIn(await this.pipeline.ask('WATCH', key)) ?? (await this.pipeline.ask('EXISTS', key));
       if (found !== 0) {
         await this.pipeline.ask('UNWATCH');
-        if (found === 1) this.there++;
+        if (found === 1) this.keepKey(given);
         return found === 1;
       }
     }
@@ -211,7 +227,7 @@ export class TargetWriter {
       await this.pipeline.ask('UNWATCH');
       return false;
     }
-    if (!Array.isArray(replies)) this.there++;
+    if (!Array.isArray(replies)) this.keepKey(given);
     else if (replies[0] instanceof Error) this.leaveOut(given, replies[0].message);
     else {
       this.countKey(given);
@@ -234,11 +250,12 @@ export class TargetWriter {
   /**
    * Counts a large key that the target already has. One with a short TTL may be unfinished, and counts as a failure.
    */
-  private async keepLargeKey(key: string): Promise<void> {
+  private async keepLargeKey(target: KeyTarget): Promise<void> {
+    const { key } = target;
     const left = await this.pipeline.ask('PTTL', key);
     if (typeof left === 'number' && left !== -1 && left <= UNFINISHED_MS)
       this.reportFailure(keyName(key), MAY_BE_UNFINISHED);
-    else this.there++;
+    else this.keepKey(target);
   }
 
   /**
@@ -251,7 +268,7 @@ export class TargetWriter {
     const { db, key } = target;
     const { rename } = this.pipeline.limits;
     await this.pipeline.select(db);
-    if (!this.replaces && (await this.pipeline.ask('EXISTS', key)) === 1) return this.keepLargeKey(key);
+    if (!this.replaces && (await this.pipeline.ask('EXISTS', key)) === 1) return this.keepLargeKey(target);
     let error =
       rename !== null && bytes > rename.bytes
         ? new RenameLimitError(rename)
@@ -261,7 +278,7 @@ export class TargetWriter {
       error = await this.writeParts(target, key, make, refusal);
       if (isBusy(error) && this.replaces) return this.leaveOut(target, `${whyNotStaged}; ${NOT_REPLACED}`);
     }
-    if (isBusy(error)) await this.keepLargeKey(key);
+    if (isBusy(error)) await this.keepLargeKey(target);
     else if (error !== null) this.leaveOut(target, error.message);
   }
 
@@ -294,8 +311,7 @@ export class TargetWriter {
       const deadline = ttlShift.of(target.deadline);
       error ??= await (isStaged ? writer.finishStaged(key, deadline, this.replaces) : writer.finishInPlace(deadline));
       if (error === null) {
-        this.countKey(parts.hasLostProducers ? { ...target, whyNoProducers: NO_PRODUCERS } : target);
-        if (hasLostTtls) this.lostFieldTtls++;
+        this.countKey({ ...target, hasLostTtls, ...(parts.hasLostProducers && { whyNoProducers: NO_PRODUCERS }) });
         return null;
       }
     } catch (thrown) {
@@ -357,7 +373,7 @@ export class TargetWriter {
   async remove(db: number, keys: readonly string[]): Promise<void> {
     if (keys.length === 0) return;
     await this.pipeline.select(db);
-    for (const key of keys) this.omissions.noteRewound(db, key);
+    for (const key of keys) this.omissions.noteCopy({ db, key });
     // One command for all keys would need them in the target's memory together.
     for (const key of keys) await this.pipeline.send(['UNLINK', key], this.failureReporter(['UNLINK', key]));
   }
@@ -384,12 +400,15 @@ export class TargetWriter {
       }
   }
 
-  /** Loads a library. Without `replaces`, it is a failure if the target has another library of that name. */
+  /** Loads a library. Without `replaces`, another library of that name stays at the target. */
   async library(code: string, replaces = this.replaces): Promise<void> {
     const reply = await this.pipeline.ask('FUNCTION', 'LOAD', replaces ? ['REPLACE'] : [], code);
+    const name = libraryName(code);
     const own = reply instanceof Error ? await readLibraries(this.pipeline.node, () => {}) : null;
     if (!(reply instanceof Error) || [...(own?.values() ?? [])].includes(code)) this.libraries++;
-    else this.reportFailure('a library of functions', reply.message);
+    else if (replaces || !own?.has(name)) this.omissions.noteLibrary(name, reply.message);
+    else if (this.keeps) this.say(`the library ${name} is left alone, for the target has another of that name`);
+    else this.omissions.noteLibrary(name, `${reply.message}: ${REPLACE_OR_KEEP}`);
   }
 
   /** Replays a command of the source. */
@@ -470,7 +489,7 @@ export class TargetWriter {
     const { db } = this.pipeline;
     const [name, key] = args;
     if ((makesValkeyFilter(args) && !format?.isValkey) || (/^bf\./i.test(name) && this.leftOut.has(`${db} ${key}`))) {
-      this.leaveOut({ db, key: key ?? '' }, `${name} is left out, since its Bloom filter can't be copied`);
+      this.omit({ db, key: key ?? '' }, `${name} is left out, since its Bloom filter can't be copied`);
       return [];
     }
     const known = forClients(args);
@@ -506,7 +525,7 @@ export class TargetWriter {
   }
 
   summary(): Record<string, number> {
-    const { keys, there, libraries, changes, lostFieldTtls, failed } = this;
+    const { keys, there, libraries, changes, failed } = this;
     const indexes = this.indexes?.count ?? 0;
     return {
       keys,
@@ -514,17 +533,18 @@ export class TargetWriter {
       ...(libraries > 0 ? { libraries } : {}),
       ...(indexes > 0 ? { indexes } : {}),
       ...(changes > 0 ? { changes } : {}),
-      ...(lostFieldTtls > 0 ? { 'hashes without the TTLs of their fields': lostFieldTtls } : {}),
       ...this.omissions.counts(),
-      failed: failed + this.omissions.rewound.size,
+      failed,
     };
   }
 
   /** Writes one part of a snapshot. A key that has expired is skipped, unless a replayed command may extend its TTL. */
   async writeItem(part: SnapshotPart): Promise<void> {
     if ('code' in part) await this.library(part.code);
-    else if ('indexes' in part) await this.indexes?.copy(part);
-    else if ('whyUnlisted' in part) this.omissions.noteUnlistedIndexes(part.whyUnlisted);
+    else if ('indexes' in part) {
+      this.omissions.noteListedIndexes();
+      await this.indexes?.copy(part);
+    } else if ('whyUnlisted' in part) this.omissions.noteUnlistedIndexes(part.whyUnlisted);
     else if (part.deadline === 0 || part.deadline > (this.ttlShift.isOn ? 0 : Date.now())) await this.key(part);
   }
 

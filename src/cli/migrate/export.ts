@@ -9,7 +9,7 @@ import { addressOfTarget, connectTo, infoFields, print, printProgress, type Targ
 import { indexTitle } from '../copy/index-writer.ts';
 import { withoutTrailer } from '../copy/key-parts.ts';
 import { askForAllKeys, KeyReader } from '../copy/key-reader.ts';
-import { keyName, Omissions } from '../redis-files/omissions.ts';
+import { type Allowable, Omissions } from '../redis-files/omissions.ts';
 import {
   fitToFormat,
   formatNamed,
@@ -21,9 +21,12 @@ import {
 import { SnapshotFile } from '../redis-files/rdb-writer.ts';
 import { whyPartial } from './gramme-nodes.ts';
 
+const ONLY_FOR_IMPORT = 'the file has its definition, but only gramme import reads that';
+
 export interface ExportOptions extends Target {
   /** The release that will read the snapshot. */
   for?: string;
+  allowMissing?: Allowable[];
 }
 
 export async function exportTo(path: string, options: ExportOptions): Promise<void> {
@@ -36,17 +39,17 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   let padded = 0;
   let idempotent = 0;
   let ofModules = 0;
-  let failed = 0;
   const omissions = new Omissions(printProgress);
+  omissions.allowed = options.allowMissing ?? [];
   let isPart = false;
   let whyUnsure: string | null = null;
-  let whyNoLibraries: string | null = null;
   try {
     const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
     if (cluster_enabled === '1' && !(await askForAllKeys(node))) isPart = true;
+    const reader = new KeyReader(node);
     const file = await SnapshotFile.open(path, format?.version ?? RDB_VERSION);
     try {
-      for await (const read of new KeyReader(node).readAll((why) => (whyNoLibraries = why))) {
+      for await (const read of reader.readAll(omissions.noteUnlistedLibraries)) {
         if ('code' in read) {
           file.library(read.code);
           continue;
@@ -59,16 +62,16 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
           file.indexes(read.indexes);
           indexes = read.indexes.length;
           for (const index of read.unread) omissions.noteIndex(indexTitle(index), index.why);
+          if (format !== null)
+            for (const index of read.indexes) omissions.noteIndex(indexTitle(index), ONLY_FOR_IMPORT);
           continue;
         }
         const unfit = read.why ?? (format === null ? null : whyUnfit(read, format));
         if (unfit !== null) {
-          failed++;
-          printProgress(`${keyName(read.key)}: ${unfit}`);
+          omissions.noteKey(read.db, read.key, unfit);
           continue;
         }
         const whole = withoutTrailer(read);
-        omissions.noteRewound(read.db, read.key, whole.rewound);
         // A stream is written in the latest format only if it has idempotent producers, which need that format.
         const plain = withoutProducers(whole);
         const hasProducers = plain.whyNoProducers === NO_PRODUCERS;
@@ -78,11 +81,12 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
         if (part.value !== null && hasFieldDeadlines(kindOf(part.value[0], part.version))) timed++;
         const value = format === null && part.value !== null ? repackValue(part.value, true) : null;
         if (value !== null) padded++;
-        const fits = format === null ? { ...part, value: value ?? part.value } : fitToFormat(part, format).key;
-        if (fits.whyNoProducers !== undefined) omissions.noteProducers(fits.db, fits.key, fits.whyNoProducers);
+        const fits = format === null ? { ...part, value: value ?? part.value } : fitToFormat(part, format);
+        omissions.noteCopy(fits);
         await file.key(fits);
         keys++;
       }
+      await reader.reportSiblings(omissions);
       whyUnsure = await whyPartial(node, addressOfTarget(options));
       await file.finish();
     } catch (error) {
@@ -106,13 +110,11 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
     printProgress(`${padded} keys have values that crash Redis 8.8 and Valkey 9.1 in this form: for these use --for`);
   if (indexes > 0)
     printProgress(
-      `Redis and Valkey load the file without its ${indexes} search indexes. To create them there, keep a copy of the file, and run gramme import with it before programs use that server`,
+      `Redis and Valkey load the file without its ${indexes} search indexes. To create them there, keep a copy of the file, and run gramme import --keep with it before programs use that server`,
     );
-  const lost = format !== null && format.timed === null && timed > 0;
   print(options, {
     keys,
     ...(indexes > 0 ? { indexes } : {}),
-    ...(lost ? { 'hashes without the TTLs of their fields': timed } : {}),
     ...omissions.counts(),
     seconds: ((performance.now() - began) / 1000).toFixed(1),
   });
@@ -121,7 +123,8 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
       'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
     );
   if (whyUnsure !== null) throw new Error(`the file is written, but may lack writes: ${whyUnsure}`);
-  if (whyNoLibraries !== null) throw new Error(`the libraries of functions are left out: ${whyNoLibraries}`);
-  if (failed > 0) throw new Error(`${failed} keys are left out`);
-  if (omissions.rewound.size > 0) throw new Error('the file is written, but some groups will get entries again');
+  if (omissions.failed > 0)
+    throw new Error(
+      `the file is written, but ${Omissions.adviceOn([omissions]) ?? 'some groups will get entries again'}`,
+    );
 }

@@ -166,11 +166,14 @@ async function membersOf(server: ToolConnection): Promise<Member[]> {
 
 /**
  * Returns why a reading through this connection may have missed acknowledged writes. Returns null if it can't have, or
- * if the server is not a member of a Gramme cluster.
+ * if the server is not Gramme.
  */
 export async function whyPartial(server: ToolConnection, address: Address): Promise<string | null> {
   const status = async () => infoFields(String(await server.call('INFO', 'everything').catch(() => '')));
-  if (!(Number((await status())['members']) > 1)) return null;
+  const first = await status();
+  if (first['cluster_trouble'])
+    return `${address.host}:${address.port} may not show all keys: ${first['cluster_trouble']}`;
+  if (!(Number(first['members']) > 1)) return null;
   await awaitPeers(server);
   const { members, peers_alive, peers_suspect, peers_down } = await status();
   if (Number(peers_alive) >= Number(members) - 1 && peers_suspect === '0' && peers_down === '0') return null;

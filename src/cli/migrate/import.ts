@@ -27,6 +27,7 @@ import { readLibraries } from '../copy/libraries.ts';
 import { limitsOf, watchEvictions } from '../copy/target-limits.ts';
 import { TargetWriter } from '../copy/target-writer.ts';
 import { filesIn } from '../redis-files/manifest.ts';
+import { type Allowable, Omissions } from '../redis-files/omissions.ts';
 import { formatOf } from '../redis-files/rdb-formats.ts';
 import { AS_USUAL, importFiles } from './aof-reader.ts';
 import { keyGroupsOf } from './batch-order.ts';
@@ -47,6 +48,8 @@ const LEFT_BEHIND =
 export interface ImportOptions extends Target, SourceTlsOptions {
   follow?: boolean;
   replace?: boolean;
+  keep?: boolean;
+  allowMissing?: Allowable[];
   recopy?: boolean;
   scan?: boolean;
 }
@@ -86,10 +89,15 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
   for (const targetWriter of takers)
     for (const [what, n] of Object.entries(targetWriter.summary())) told[what] = (told[what] ?? 0) + n;
   print(options, { ...told, seconds: ((performance.now() - began) / 1000).toFixed(1) });
+  const omissions = takers.map((targetWriter) => targetWriter.omissions);
+  const advice = Omissions.adviceOn(omissions);
+  if (advice !== null) printProgress(advice);
+  const missing = Omissions.missingIn(omissions);
+  const except = missing.length === 0 ? '' : `, except for the ${missing.join(', ')} named above`;
   if (options.follow)
     printProgress(
       told['failed'] === 0
-        ? 'complete: all that the source had when you pressed ^C has been copied. Of two writes to one key at both servers, the older may have won'
+        ? `complete: all that the source had when you pressed ^C has been copied${except}. Of two writes to one key at both servers, the older may have won`
         : `incomplete: ${told['failed']} keys or changes have failed`,
     );
   return told['failed'] === 0 ? 0 : 1;
@@ -117,6 +125,8 @@ async function withTargetWriter(
   try {
     const format = formatOf(infoFields(String(await node.call('INFO', 'server'))));
     const targetWriter = new TargetWriter(node, options.replace === true, format);
+    targetWriter.keeps = options.keep === true;
+    targetWriter.omissions.allowed = options.allowMissing ?? [];
     targetWriter.pipeline.limits = await limitsOf(node);
     const evictions = await watchEvictions(node, options);
     const end = showProgress(() => progressOf(targetWriter));
@@ -150,16 +160,30 @@ async function importFromServers(address: Address, options: ImportOptions): Prom
   if (sources.length > 1) printProgress(`a cluster: ${sources.map(nameOf).join(', ')}`);
   if (options.follow) printProgress(LEFT_BEHIND);
   const followers = options.follow ? new Followers(sources) : null;
+  const wasEmpty = !options.follow && (await isEmpty(options));
   const take = (source: Source) =>
     withTargetWriter(options, async (targetWriter) => {
       if (source !== sources[0]) targetWriter.indexes = null;
       if (followers !== null) await follow(source, targetWriter, followers, options);
-      else if (options.scan || !(await beReplica(source, targetWriter, null))) await copyKeys(source, targetWriter);
+      else if (options.scan || !(await beReplica(source, targetWriter, null))) {
+        await targetWriter.pipeline.idle();
+        // The keys of a snapshot that has broken off are read a second time, and are then found at the target.
+        targetWriter.keeps ||= wasEmpty && targetWriter.keys > 0;
+        await copyKeys(source, targetWriter);
+      }
     });
   const writers = await (followers?.run(take) ?? Promise.all(sources.map(take)));
   if (sources[0].slots !== null && !areSame(sources, await sourcesAt(address)))
     writers[0].reportFailure('the source', 'its slots have moved or failed over meanwhile, so keys may be missing');
   return writers;
+}
+
+/** Returns false if the target has keys, or does not say. */
+async function isEmpty(options: Target): Promise<boolean> {
+  const target = await open(options);
+  const databases = await new KeyReader(target).databases().catch(() => null);
+  target.close();
+  return databases?.length === 0;
 }
 
 /** Throws if the target is the source, or shares its data. Each copied change would come back, and be copied again. */
@@ -174,7 +198,9 @@ async function copyKeys(source: Source, targetWriter: TargetWriter): Promise<voi
   const fit = (await isGramme(source)) ? await new GrammeNodes(source.address).choose().catch(() => null) : null;
   const address = fit?.address ?? source.address;
   await withLogin(address, async (server) => {
-    await targetWriter.writeAll(new KeyReader(server).readAll(targetWriter.leaveOutLibraries));
+    const reader = new KeyReader(server);
+    await targetWriter.writeAll(reader.readAll(targetWriter.omissions.noteUnlistedLibraries));
+    await reader.reportSiblings(targetWriter.omissions);
     const why = await whyPartial(server, address);
     if (why !== null) targetWriter.reportFailure('the source', `${why}, so writes may be missing`);
   });

@@ -5,6 +5,7 @@
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
+import { PRIVATE_FILE_MODE } from '../../platform/os/backup-permissions.ts';
 
 const CHUNK_BYTES = 1024 * 1024;
 
@@ -20,7 +21,7 @@ export class Spool {
   constructor() {
     const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-import-'));
     const name = path.join(directory, 'spool');
-    this.file = fs.openSync(name, 'w+');
+    this.file = fs.openSync(name, 'w+', PRIVATE_FILE_MODE);
     // The file is unlinked while it is open, so that it disappears however the process ends.
     fs.rmSync(directory, { recursive: true });
   }

@@ -175,6 +175,7 @@ export class TrackingMirror {
     const polledAt = performance.now();
     if (haveGroupsChanged) await this.keys.copyAllGroups(link.server);
     await this.copyDefinitions(link, isFinal || askedAt >= this.indexesAt);
+    if (isFinal && this.doubt === null) await link.reader.reportSiblings(this.targetWriter.omissions);
     await this.targetWriter.pipeline.idle();
     this.pollAt = performance.now() + Math.max(POLL_MS, POLL_REST * (performance.now() - polledAt));
     if (this.gap !== null) return false;
@@ -210,7 +211,7 @@ export class TrackingMirror {
   private async copyDefinitions({ server }: Link, withIndexes: boolean): Promise<void> {
     const { targetWriter, libraries } = this;
     if (libraries !== null) {
-      const read = await readLibraries(server, targetWriter.leaveOutLibraries);
+      const read = await readLibraries(server, targetWriter.omissions.noteUnlistedLibraries);
       if (read !== null) await copyLibraries(targetWriter, libraries, read);
       this.libraries = read;
     }
@@ -244,6 +245,7 @@ export class TrackingMirror {
           await keys.copy(key);
         }
       }
+      await reader.reportSiblings(targetWriter.omissions);
       // A node that has been cut off meanwhile must not make the target lose keys.
       await this.nodes?.check(link.server, link.address, false);
       for (const db of await copy.databases())

@@ -1,21 +1,46 @@
 /** The command lines of `gramme backup` and `gramme restore` (docs/BACKUP.md). */
 import * as path from 'node:path';
 import { type Command, Option } from 'commander';
-import { unlessSilent } from '../client/connection.ts';
-import { nodeCommand, print, refuseDatabaseIn, type Target, withNode } from '../client/node-options.ts';
+import { type ToolConnection, unlessSilent } from '../client/connection.ts';
+import { nodeCommand, print, printProgress, refuseDatabaseIn, type Target, withNode } from '../client/node-options.ts';
 import { atAnyNode } from '../cluster/any-node.ts';
-import { backUpCluster } from './cluster-backup.ts';
+import { backUpCluster, clusterViewOf } from './cluster-backup.ts';
 import { checkBackups, type RestoreOptions, restoreLive } from './live-restore.ts';
 import { exitAtSignals, restore } from './restore.ts';
 
-async function backup(given: string, options: Target & { cluster?: boolean }): Promise<void> {
+const ONLY_A_PART =
+  "this backup has only one node's data: a restore needs those of the other members too, or --partial";
+
+interface BackupOptions extends Target {
+  cluster?: boolean;
+  node?: boolean;
+}
+
+/** Returns true if the node has other members, or waits to join them. Its own data is then no whole backup. */
+async function isOfCluster(node: ToolConnection): Promise<boolean> {
+  const { layout, self, members } = await clusterViewOf(node).catch((error: Error) => {
+    throw /^NOPERM/.test(error.message) ? new Error(`${error.message}. To back up only this node, pass --node`) : error;
+  });
+  return layout === 0 || members.some(({ id }) => id !== self);
+}
+
+/** Has a node write a backup of its own data on its own machine. */
+function backUpNode(directory: string, target: Target): Promise<object> {
+  return withNode(target, async (node) => {
+    await node.call('DYNAMO', 'BACKUP', directory);
+    // The user may have the right to make backups, and no other.
+    if (await isOfCluster(node).catch(() => false)) printProgress(ONLY_A_PART);
+    return {};
+  });
+}
+
+async function backup(given: string, options: BackupOptions): Promise<void> {
   if (given === '') throw new Error('the name of the directory is empty');
   // The path is made absolute, because the server has another working directory.
   const directory = path.resolve(given);
   const started = Date.now();
-  const told = options.cluster
-    ? await backUpCluster(directory, options)
-    : await withNode(options, (node) => node.call('DYNAMO', 'BACKUP', directory).then(() => ({})));
+  const downloads = options.cluster || (!options.node && (await withNode(options, isOfCluster)));
+  const told = await (downloads ? backUpCluster : backUpNode)(directory, options);
   print(options, { backup: directory, ...told, seconds: (Date.now() - started) / 1000 });
 }
 
@@ -38,10 +63,13 @@ async function restoreAny(backups: string[], options: Options): Promise<void> {
 }
 
 export function addBackupCommands(program: Command): void {
-  const description = 'copy the data of a running node into an empty directory on its machine';
-  atAnyNode(nodeCommand(program, 'backup', description), (options) => options['cluster'] === true)
+  const description = 'back up all members of a cluster onto this machine, or a single server onto its own machine';
+  atAnyNode(nodeCommand(program, 'backup', description), (options) => options['node'] !== true)
     .argument('<directory>')
-    .option('--cluster', "back up all nodes of its cluster, into a directory on this machine and not on the node's")
+    .option('--cluster', 'download the backup onto this machine, also from a single server')
+    .addOption(
+      new Option('--node', "back up only this node, into a directory on the node's machine").conflicts('cluster'),
+    )
     .action(backup);
   const command = nodeCommand(program, 'restore', 'put a backup into a running cluster, or into a data directory');
   const naming = ['host', 'port', 'url'];

@@ -1,5 +1,5 @@
 /**
- * Implements `gramme backup --cluster`, which downloads a backup of every member over client connections
+ * Implements `gramme backup` for a cluster. It downloads a backup of every member over client connections
  * (docs/BACKUP.md).
  *
  * All members are needed, because no single node is certain to have a given write. The members first copy their rows,
@@ -155,7 +155,9 @@ async function onAllMembers<T>(
     const { address, id } = sources[i];
     return result.status === 'rejected' ? [`\n  ${address} (${id.slice(0, 8)}): ${result.reason.message}`] : [];
   });
-  if (failures.length > 0) throw new Error(`no backup was made, for it needs every member:${failures.join('')}`);
+  const advice = sources.length > 1 ? '\nWhile a member is down, back up each of the others with --node' : '';
+  if (failures.length > 0)
+    throw new Error(`no backup was made, for it needs every member:${failures.join('')}${advice}`);
   return results.map((result) => (result as PromiseFulfilledResult<T>).value);
 }
 

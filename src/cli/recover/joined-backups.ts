@@ -19,6 +19,7 @@ import type { KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import { slotOfPosition } from '../../ring/position.ts';
+import { isLoneBackup } from '../../services/metadata/lone-backup.ts';
 import { Functions } from '../../services/scripting/functions.ts';
 import { isMisplaced } from '../../store/disk/damage.ts';
 import { readRange } from '../../store/disk/pages.ts';
@@ -81,7 +82,7 @@ async function checkpointBackup(
     await engine.open();
     const ring = await engine.getMeta('ring');
     const layout = ring === null || ring.length === 0 ? undefined : Ring.decode(new ByteReader(ring))?.layout;
-    const members = layout?.members.map(({ id }) => id) ?? [nodeId];
+    const members = layout && !(await isLoneBackup(engine)) ? layout.members.map(({ id }) => id) : [nodeId];
     return { engine, remove, nodeId, clusterId, members, databases };
   } catch (error) {
     remove();

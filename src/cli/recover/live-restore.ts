@@ -20,7 +20,6 @@ import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, printProgress, type Target } from '../client/node-options.ts';
 import { showProgress } from '../client/progress.ts';
 import { maySelect } from '../copy/databases.ts';
-import { IndexWriter } from '../copy/index-writer.ts';
 import { partsOfElements } from '../copy/key-parts.ts';
 import { askForAllKeys } from '../copy/key-reader.ts';
 import { limitsOf, watchEvictions } from '../copy/target-limits.ts';
@@ -35,6 +34,10 @@ import { type SalvagedCollection, type SalvagedString, salvageKey } from './salv
 
 /** Sets of up to this many integers are written compactly, as by a server with the usual configuration. */
 const MAX_INTEGERS = 512;
+
+const NOT_RESTORED =
+  'users and settings are left out: the target keeps its own, so repeat there what you had changed with ACL SETUSER and CONFIG SET';
+const ONLY_KEYS = 'with --match, libraries, search indexes, users and settings are left out';
 
 export interface RestoreOptions extends Target {
   /**
@@ -148,6 +151,7 @@ export async function restoreLive(
   return withBackups(directories, options, async (backups) => {
     const { node, databases } = await openTarget(options);
     const targetWriter = new TargetWriter(node, options.replace === true, null);
+    targetWriter.keeps = options.keep;
     const endProgress = showProgress(() => `${targetWriter.keys} keys so far`);
     try {
       targetWriter.pipeline.limits = await limitsOf(node);
@@ -157,12 +161,7 @@ export async function restoreLive(
         throw new Error(`the backup needs ${backups.databases} databases, and the target has ${databases}`);
       const libraries = choice.isAll ? await librariesToLoad(node, backups.libraries, options) : [];
       const fail = (what: string, why: string) => targetWriter.reportFailure(what, why);
-      // A restore must be complete, so an index that is left out counts as a failure here, unlike in an import.
-      const indexWriter = new IndexWriter(
-        { ask: (db, ...args) => targetWriter.pipeline.askIn(db, ...args), say: printProgress, leaveOut: fail },
-        options.replace === true,
-      );
-      if (choice.isAll) await indexWriter.copy({ indexes: await indexesOf(backups.nodes), unread: [] });
+      if (choice.isAll) await targetWriter.writeItem({ indexes: await indexesOf(backups.nodes), unread: [] });
       for (const code of libraries) await targetWriter.library(code);
       const damaged = (key: string, why: string) => fail(keyName(key), why);
       for await (const [db, o] of backups.keys(damaged, choice.wants)) {
@@ -174,8 +173,7 @@ export async function restoreLive(
       choice.reportUnmatched(fail);
       const evicted = await evictions();
       if (evicted !== null) fail('the target', evicted);
-      if (targetWriter.there > 0 && !options.keep)
-        fail(`${targetWriter.there} keys`, 'somebody else has written them meanwhile, and they are left alone');
+      printProgress(choice.isAll ? NOT_RESTORED : ONLY_KEYS);
       const { changes: _, ...told } = targetWriter.summary();
       return told;
     } catch (error) {

@@ -28,6 +28,7 @@ import { Context } from '../../causality/context.ts';
 import { intervalsOf } from '../../commands/cluster/agreement.ts';
 import type { Item } from '../../crdt/core/items.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
+import { PRIVATE_FILE_MODE } from '../../platform/os/backup-permissions.ts';
 import { addressOf } from '../../services/keyspace/endpoints.ts';
 import type { Reply, ToolConnection, Words } from '../client/connection.ts';
 import {
@@ -213,7 +214,9 @@ class LineWriter {
 
   constructor(file: string | undefined) {
     this.file = file ?? null;
-    this.fd = file === undefined ? 1 : fs.openSync(`${file}.part`, 'w', 0o600);
+    // The draft of an interrupted run would keep its mode.
+    if (file !== undefined) fs.rmSync(`${file}.part`, { force: true });
+    this.fd = file === undefined ? 1 : fs.openSync(`${file}.part`, 'wx', PRIVATE_FILE_MODE);
   }
 
   write(text: string): void {

@@ -9,6 +9,7 @@
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
+import { makePrivateDirectory } from '../../platform/os/backup-permissions.ts';
 import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
 import { LOSS_FILE } from '../../platform/os/loss-file.ts';
 import { syncDirectory } from '../../platform/os/replace-file.ts';
@@ -31,7 +32,7 @@ export async function restore(backup: string, directory: string): Promise<void> 
       `${backup} is the backup of ${others.length + 1} nodes: restore it into a running cluster with --port, or name one node's, such as ${node}`,
     );
   await refuseIfInUse(node);
-  fs.mkdirSync(directory, { recursive: true });
+  await makePrivateDirectory(directory);
   const copy = fs.mkdtempSync(path.join(directory, 'restoring-'));
   const remove = () => fs.rmSync(copy, { recursive: true, force: true });
   process.once('exit', remove);

@@ -27,6 +27,7 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { BLOOM, BLOOM_ITEMS, INCREMENT, isModuleType, NONE, RAISED, STREAM, STRING } from '../../crdt/core/kinds.ts';
 import { documentText } from '../../crdt/documents/print.ts';
 import { endsOf, liveSiblings } from '../../crdt/strings/register.ts';
+import { PRIVATE_FILE_MODE } from '../../platform/os/backup-permissions.ts';
 import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
 import { readLosses } from '../../platform/os/loss-file.ts';
 import { systemClock, systemHost, systemRandom, systemTimers } from '../../platform/os/system.ts';
@@ -114,10 +115,10 @@ export type SalvagedKey = SalvagedString | SalvagedCollection;
 /** A key with its size in memory. The store unloads none of its items until `unpin` is called. */
 export type PinnedKey = SalvagedKey & { isLarge?: boolean; bytes: number; unpin(): void };
 
-/** Copies a file and makes the copy writable, because the original may be read-only. */
+/** Copies a file and makes the copy private and writable, because the original may be open to all or read-only. */
 export function copyWritable(from: string, to: string): void {
   fs.copyFileSync(from, to, fs.constants.COPYFILE_FICLONE);
-  fs.chmodSync(to, fs.statSync(to).mode | 0o600);
+  fs.chmodSync(to, PRIVATE_FILE_MODE);
 }
 
 /**

@@ -131,7 +131,7 @@ export function withoutProducers(key: SnapshotKey): SnapshotKey {
 }
 
 /**
- * Converts a key to a format. `lost` is true if the key's fields had deadlines, which the format can't hold.
+ * Converts a key to a format, and notes in the key what the format can't hold.
  * @param wanted the format; null for Gramme
  * @param moved converts a field's deadline into the one to write
  */
@@ -139,13 +139,13 @@ export function fitToFormat(
   given: SnapshotKey,
   wanted: Format | null,
   moved = (deadline: number) => deadline,
-): { key: SnapshotKey; lost: boolean } {
+): SnapshotKey {
   const key = takesProducers(wanted) ? given : withoutProducers(given);
   const { value, version } = key;
   const kind = value === null ? RDB.string : kindOf(value[0], version);
   if (value === null || !hasFieldDeadlines(kind)) {
     const packed = value === null || wanted === null ? null : repackValue(value, wanted.isPadded);
-    return { key: { ...key, value: packed ?? value, version: wanted?.version ?? version }, lost: false };
+    return { ...key, value: packed ?? value, version: wanted?.version ?? version };
   }
   const format = wanted ?? REDIS_7_4;
   const w = new ByteWriter(value.length * 2);
@@ -162,5 +162,6 @@ export function fitToFormat(
     writeString(w, value);
     if (format.timed === RDB.valkeyTimedFields) writeTime(w, deadline === 0 ? -1 : deadline);
   }
-  return { key: { ...key, value: w.toBuffer(), version: format.version }, lost: format.timed === null };
+  const hasLostTtls = format.timed === null && fields.some(({ deadline }) => deadline !== 0);
+  return { ...key, value: w.toBuffer(), version: format.version, hasLostTtls };
 }

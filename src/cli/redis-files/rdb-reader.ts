@@ -74,6 +74,8 @@ export interface SnapshotKey {
   version: number;
   /** Why there is no value. */
   why?: string;
+  /** True if a hash's fields had TTLs, which the value's format can't hold. */
+  hasLostTtls?: boolean;
   /** Why a stream's value lacks the messages of its idempotent producers, if it does. */
   whyNoProducers?: string;
   /** The groups of a stream that begin before their late entries, because the value lacks its trailer (`streams`). */

@@ -2,6 +2,7 @@
 import * as fs from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
 import { ByteWriter } from '../../base/bytes.ts';
+import { PRIVATE_FILE_MODE } from '../../platform/os/backup-permissions.ts';
 import { crc64, VALKEY_RDB_VERSION, writeLength, writeString } from '../../rdb/encoding.ts';
 import { writeTime } from '../../rdb/streams.ts';
 import { DATABASE, DEADLINE_MS, END, LIBRARY, NOTE, type SnapshotKey } from './rdb-reader.ts';
@@ -23,11 +24,13 @@ export class SnapshotFile {
   }
 
   /**
-   * Creates the file under a temporary name, which `finish` changes when the file is complete.
+   * Creates a private file under a temporary name, which `finish` changes when the file is complete.
    * @param version the version of the RDB format
    */
   static async open(path: string, version: number): Promise<SnapshotFile> {
-    return new SnapshotFile(await fs.promises.open(partOf(path), 'w'), path, version);
+    // The draft of an interrupted run would keep its mode.
+    await fs.promises.rm(partOf(path), { force: true });
+    return new SnapshotFile(await fs.promises.open(partOf(path), 'wx', PRIVATE_FILE_MODE), path, version);
   }
 
   /** Adds a key. Calls must not overlap. */

@@ -4,7 +4,7 @@
  * master-replica replication.
  */
 
-import { IN_MEMORY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { IN_MEMORY, OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { REDIS_VERSION, VERSION } from '../../base/version.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { notAllowed } from '../core/acl-check.ts';
@@ -13,7 +13,7 @@ import { type CommandContext, type CommandSpec, family } from '../core/command.t
 import { container, helpCommand } from '../core/help.ts';
 import { replyModules } from '../core/modules.ts';
 import { deferOk, replyValue } from '../core/reply-values.ts';
-import { lastSave } from './info.ts';
+import { lastSave, leftoverNames } from './info.ts';
 
 const NO_SHUTDOWN = new ReplyError('ERR No shutdown in progress.');
 const NO_JOURNAL = new ReplyError('ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.');
@@ -59,6 +59,8 @@ function shutdown(c: CommandContext): void {
   }
   if ((options.has('save') && options.has('nosave')) || (options.has('abort') && options.size > 1)) throw SYNTAX_ERROR;
   if (options.has('abort')) throw NO_SHUTDOWN;
+  // As in Redis, a save that was asked for and fails keeps the server running, unless FORCE is given.
+  if (options.has('save') && !options.has('force')) refuseBesideLeftovers(c);
   server
     .shutdown({ requester: c.client, isUrgent: options.has('now') })
     .catch((error: unknown) => server.log.error({ error: String(error) }, 'SHUTDOWN failed'));
@@ -76,9 +78,19 @@ async function makeDurable(c: CommandContext): Promise<void> {
   stats.noteSaved(events);
 }
 
-/** Throws with `engine memory`, because the caller relies on saved data, and that engine saves nothing. */
-function mustLast({ server }: CommandContext): void {
-  if (server.config.get('engine') === 'memory') throw IN_MEMORY;
+/** Throws while Redis's files lie in `dir`, because the caller would take them for what it has just saved. */
+function refuseBesideLeftovers(c: CommandContext): void {
+  const names = leftoverNames(c);
+  if (names !== '')
+    throw new OwnError(
+      `ERR Gramme does not update Redis's files (${names}), so a copy of them has old data. Make backups with 'gramme backup', and move these files out of the data directory`,
+    );
+}
+
+/** Throws if the caller would rely on a save that does not happen. `engine memory` saves nothing. */
+function mustLast(c: CommandContext): void {
+  if (c.server.config.get('engine') === 'memory') throw IN_MEMORY;
+  refuseBesideLeftovers(c);
 }
 
 function save(c: CommandContext): void {

@@ -4,7 +4,9 @@
  * with the value that means "none".
  */
 
+import { maxOf } from '../../base/lists.ts';
 import { REDIS_VERSION, VERSION } from '../../base/version.ts';
+import { bytesOf } from '../../config/file-text.ts';
 import type { Server } from '../../services/context.ts';
 import { whyNotReady } from '../../services/writability.ts';
 import { CHANNEL, PATTERN, SHARD } from '../../session/subscriptions.ts';
@@ -190,10 +192,19 @@ function memorySection({ server }: CommandContext): Fields {
 
 /**
  * Returns the time of the last save, in ms. Every write is saved, so that is the current time. With `engine memory` it
- * is the server's start, as in a Redis that has never saved.
+ * is the server's start, as in a Redis that has never saved. While Redis's files lie in `dir`, it is the time of those
+ * files, because a backup job takes a later time as the sign to copy them.
  */
 export function lastSave({ server, now }: CommandContext): number {
-  return server.config.get('engine') === 'memory' ? server.startedMs : now;
+  if (server.config.get('engine') === 'memory') return server.startedMs;
+  const leftovers = server.config.leftovers();
+  return leftovers.length === 0 ? now : maxOf(leftovers.map(({ changedMs }) => changedMs));
+}
+
+/** Returns the names of Redis's files in `dir` as one line of bytes, which is empty if there are none. */
+export function leftoverNames({ server }: CommandContext): string {
+  const names = server.config.leftovers().map(({ name }) => name);
+  return bytesOf(names.join(', ')).replace(/[\r\n]/g, ' ');
 }
 
 function persistenceSection(c: CommandContext): Fields {
@@ -201,6 +212,7 @@ function persistenceSection(c: CommandContext): Fields {
   const { journal, checkpointer } = server.store;
   const { events, saved } = server.keys.stats;
   const notReady = whyNotReady(server);
+  const leftovers = leftoverNames(c);
   return [
     ['loading', server.allKeys.isWaiting ? 1 : 0],
     ['async_loading', 0],
@@ -209,6 +221,7 @@ function persistenceSection(c: CommandContext): Fields {
     ['cluster_trouble', server.whyIncomplete ?? ''],
     ['clock_trouble', server.clockTrouble ?? ''],
     ['clock_error_ms', Math.round(server.store.time.wallErrorMs)],
+    ['redis_files', leftovers],
     ['current_cow_peak', 0],
     ['current_cow_size', 0],
     ['current_cow_size_age', 0],
@@ -218,7 +231,7 @@ function persistenceSection(c: CommandContext): Fields {
     ['rdb_changes_since_last_save', Math.max(0, events - saved)],
     ['rdb_bgsave_in_progress', 0],
     ['rdb_last_save_time', Math.floor(lastSave(c) / 1000)],
-    ['rdb_last_bgsave_status', 'ok'],
+    ['rdb_last_bgsave_status', leftovers === '' ? 'ok' : 'err'],
     ['rdb_last_bgsave_time_sec', -1],
     ['rdb_current_bgsave_time_sec', -1],
     ['rdb_saves', 0],
@@ -231,7 +244,7 @@ function persistenceSection(c: CommandContext): Fields {
     ['aof_rewrite_scheduled', 0],
     ['aof_last_rewrite_time_sec', Math.floor(checkpointer.lastMs / 1000)],
     ['aof_current_rewrite_time_sec', -1],
-    ['aof_last_bgrewrite_status', checkpointer.failure === null ? 'ok' : 'err'],
+    ['aof_last_bgrewrite_status', checkpointer.failure === null && leftovers === '' ? 'ok' : 'err'],
     ['aof_rewrites', 0],
     ['aof_rewrites_consecutive_failures', 0],
     ['aof_last_write_status', journal.failure === null ? 'ok' : 'err'],

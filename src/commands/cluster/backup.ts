@@ -12,6 +12,7 @@ import type { Timer } from '../../ports/clock.ts';
 import type { Backup } from '../../ports/engine.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
+import { markLoneBackup } from '../../services/metadata/lone-backup.ts';
 import type { Client } from '../../session/client.ts';
 import { integer } from '../core/args.ts';
 import { type CommandContext, family } from '../core/command.ts';
@@ -64,6 +65,12 @@ async function whenGroupsAreInStore({ routing, store, whyIncomplete }: Server): 
     );
 }
 
+/** Brings the store into the state that a backup copies. */
+async function prepareStore(server: Server): Promise<void> {
+  await markLoneBackup(server.store.engine, server.routing === null && server.whyIncomplete === null);
+  await whenGroupsAreInStore(server);
+}
+
 function backup(c: CommandContext): void {
   const { server } = c;
   const given = c.argv.str(2);
@@ -72,7 +79,7 @@ function backup(c: CommandContext): void {
   expectJournal(server);
   const started = server.clock.monotonic();
   c.defer(
-    whenGroupsAreInStore(server)
+    prepareStore(server)
       .then(() => server.store.backup(directory))
       .then(
         () => (out: ReplyWriter) => {
@@ -122,7 +129,7 @@ class Download {
   }
 
   private async sealWhenStored(): Promise<void> {
-    await whenGroupsAreInStore(this.server);
+    await prepareStore(this.server);
     await this.server.store.journal.flush();
     await this.backup.seal();
   }
@@ -199,7 +206,8 @@ export const backupSubcommands = family({ group: 'dynamo', flags: ['admin', 'nos
     name: 'download',
     since: '0.4.0',
     arity: -3,
-    summary: "Makes a backup of this node and gives its files, step by step: what 'gramme backup --cluster' sends.",
+    summary:
+      "Makes a backup of this node and gives its files, step by step: what 'gramme backup' sends to each member.",
     syntax: '<BEGIN | STATUS | SEAL | READ file offset | END>',
     handler: download,
   },
