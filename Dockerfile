@@ -12,11 +12,12 @@ RUN npm pkg delete optionalDependencies.sqlite3 optionalDependencies.net-ping &&
 
 # `--target drop-in`: it begins as root in /data, as the images of Redis and Valkey do, and so takes their volumes.
 FROM node:24-bookworm-slim AS drop-in
-ENV NODE_ENV=production PATH=/opt/gramme/bin:$PATH
+# GRAMME_IMAGE has a server read REDIS_ARGS and REDIS_PASSWORD, also under another entry point.
+ENV NODE_ENV=production GRAMME_IMAGE=1 PATH=/opt/gramme/bin:$PATH
 WORKDIR /opt/gramme
 COPY package.json LICENSE ./
 COPY bin ./bin
-COPY conf/container.conf conf/gramme.conf conf/gramme.service conf/install.sh ./conf/
+COPY conf/container.conf conf/gramme.conf conf/gramme.service conf/gramme-proxy.service conf/install.sh ./conf/
 COPY --from=build /opt/gramme/dist ./dist
 COPY --from=build /opt/gramme/node_modules ./node_modules
 # the paths and users that files written for the images of Redis and Valkey name

@@ -5,6 +5,9 @@ set -ef
 # New files are private to the server's user, unless the container was given a umask of its own.
 [ "$(umask)" != 0022 ] || umask 0077
 
+# A server then reads REDIS_ARGS and REDIS_PASSWORD (src/config/image-variables.ts).
+export GRAMME_IMAGE=1
+
 # As in Valkey's image, the words of VALKEY_EXTRA_FLAGS follow any command. They may hold the password.
 run() {
   exec "$@" $VALKEY_EXTRA_FLAGS

@@ -12,6 +12,17 @@ if (major < OLDEST[0] || (major === OLDEST[0] && minor < OLDEST[1])) {
   process.exit(1);
 }
 
+/**
+ * Replaces the command line that `ps` shows to all users, because its arguments may hold secrets. This happens before
+ * the program is loaded, which takes a while.
+ */
+function hideArguments() {
+  const name = require('node:path').basename(process.argv[1]);
+  const command = name === 'gramme' && /^[a-z][a-z-]*$/.test(process.argv[2] ?? '') ? ` ${process.argv[2]}` : '';
+  process.title = name + command;
+}
+hideArguments();
+
 /** Calls the `main` of a module, or of a promise of one, with the command line, and sets the exit code to its result. */
 module.exports = async function launch(program, ...more) {
   const markUnfinished = () => (process.exitCode = UNFINISHED);

@@ -2,6 +2,7 @@
 #
 # No password is in this file: Compose reads both secrets from conf/.env, and refuses to start without them.
 #   printf 'GRAMME_PASSWORD=%s\nGRAMME_CLUSTER_SECRET=%s\n' $(openssl rand -hex 24) $(openssl rand -hex 24) > conf/.env
+#   chmod 600 conf/.env
 #   docker compose -f conf/compose.yaml up --build --wait
 name: gramme
 
@@ -14,20 +15,26 @@ x-node: &node
     # Clients outside can't reach the addresses that CLUSTER tells, and some libraries ask for them by themselves.
     - --cluster-commands
     - "no"
-    # Sidekiq and Redisson repeat a write after an error with the default code, although the write may have run.
-    - --in-doubt-code
-    - INDOUBT
+    # The durable profile: two nodes have a write on disk before its reply, and a node that is alone serves no keys.
+    - --appendfsync
+    - always
+    - --write-min-nodes
+    - "2"
+    - --read-min-nodes
+    - "2"
     # For Sentinel clients in this network, add --sentinel-master-name and --sentinel-port 26379 (docs/reference/OTHER-CLIENTS.md).
     # The alias below, which has the addresses of all nodes. The seeds stay the same at any number of nodes.
     - --cluster-seeds
     - gramme:16379
     - --cluster-auto-join
     - "yes"
-    - --cluster-secret
-    - ${GRAMME_CLUSTER_SECRET:?put it into conf/.env, as the first lines of compose.yaml show}
-    - --requirepass
-    - ${GRAMME_PASSWORD:?put it into conf/.env, as the first lines of compose.yaml show}
+    # If the password is missing by mistake, clients are refused.
+    - --protected-mode
+    - "yes"
   environment:
+    # The server reads its secrets here, because all users of the machine can see arguments.
+    GRAMME_CLUSTER_SECRET: ${GRAMME_CLUSTER_SECRET:?put it into conf/.env, as the first lines of compose.yaml show}
+    REDIS_PASSWORD: ${GRAMME_PASSWORD:?put it into conf/.env, as the first lines of compose.yaml show}
     # For the operator's tool: `docker compose exec gramme-1 gramme status`.
     GRAMME_PASSWORD: ${GRAMME_PASSWORD}
   networks:

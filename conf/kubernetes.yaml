@@ -52,6 +52,7 @@ kind: StatefulSet
 metadata:
   name: gramme
 spec:
+  # It takes two pods to found the cluster, and three to survive a failure.
   # Before you lower this, run `gramme leave` in each pod that is to go.
   replicas: 3
   serviceName: gramme-nodes
@@ -105,16 +106,16 @@ spec:
             - $(NODE_NAME)
             - --cluster-auto-join
             - "yes"
-            - --cluster-secret
-            - $(GRAMME_CLUSTER_SECRET)
-            - --requirepass
-            - $(GRAMME_PASSWORD)
             # If the password is empty by mistake, clients are refused.
             - --protected-mode
             - "yes"
-            # Sidekiq and Redisson repeat a write after an error with the default code, although the write may have run.
-            - --in-doubt-code
-            - INDOUBT
+            # The durable profile: two pods have a write on disk before its reply, and a pod that is alone serves no keys.
+            - --appendfsync
+            - always
+            - --write-min-nodes
+            - "2"
+            - --read-min-nodes
+            - "2"
             # For Sentinel clients, add --sentinel-master-name and --sentinel-port 26379 (docs/reference/OTHER-CLIENTS.md).
             - --metrics-port
             - "9121"
@@ -134,12 +135,18 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+            # The server reads its secrets here, because all users of the machine can see arguments.
             - name: GRAMME_CLUSTER_SECRET
               valueFrom:
                 secretKeyRef:
                   name: gramme
                   key: cluster-secret
-            # The operator's tool reads this one too: `kubectl exec gramme-0 -- gramme status`.
+            - name: REDIS_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: gramme
+                  key: password
+            # For the operator's tool: `kubectl exec gramme-0 -- gramme status`.
             - name: GRAMME_PASSWORD
               valueFrom:
                 secretKeyRef:

@@ -12,12 +12,16 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { type IncludedFile, parseArguments, parseConfigText, type Setting } from './config/config.ts';
 import { fileBytes } from './config/file-text.ts';
+import { imageArguments } from './config/image-variables.ts';
 import { filesOf } from './platform/os/file-patterns.ts';
 import { type LentFiles, stampOf } from './platform/os/lent-files.ts';
 
 const TLS_FILES = ['tls-cert-file', 'tls-key-file', 'tls-ca-cert-file'];
 /** The most symbolic links in one path, as in Linux. */
 const MAX_LINKS = 40;
+
+// The arguments may hold secrets.
+process.title = 'gramme-private-files';
 
 const [uid, gid] = process.argv.slice(2, 4).map(Number);
 const lent: LentFiles = { files: {}, patterns: {} };
@@ -85,7 +89,8 @@ const settingsIn = (files: readonly IncludedFile[]): Setting[] =>
   files.flatMap(([name, text]) => parseConfigText(text, include, name));
 
 function takeAll(argv: readonly string[]): void {
-  const { file, settings: given } = parseArguments(argv);
+  const { file, settings: ofCommand } = parseArguments(argv);
+  const given = [...imageArguments(process.env).settings, ...ofCommand];
   const settings = [
     ...settingsIn(textsOf(file === null || file === '-' ? [] : [file])),
     ...given.flatMap((one) => (one.name === 'include' ? settingsIn(include(one.values[0])) : [one])),

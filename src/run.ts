@@ -8,6 +8,7 @@ import { VERSION } from './base/version.ts';
 import { type Arguments, Config, parseArguments, parseConfigText, type Setting } from './config/config.ts';
 import { contradictions } from './config/contradictions.ts';
 import { fileBytes } from './config/file-text.ts';
+import { withImageVariables } from './config/image-variables.ts';
 import { LuaVM } from './lua/vm.ts';
 import { ThreadBeacon } from './platform/net/beacon.ts';
 import { TcpTransport } from './platform/net/tcp.ts';
@@ -18,6 +19,7 @@ import { lentMatches, readNamedFile } from './platform/os/lent-files.ts';
 import { type OpenLog, openLog } from './platform/os/log.ts';
 import { LOSS_FILE } from './platform/os/loss-file.ts';
 import { writePidFile } from './platform/os/pid-file.ts';
+import { extendProcessTitle } from './platform/os/process-title.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
 import type { Signals } from './platform/os/signals.ts';
 import { ownStartCommand } from './platform/os/start-command.ts';
@@ -57,7 +59,8 @@ export async function run(argv: string[], defaults: string[], signals: Signals):
       return 0;
     }
     const read = () => {
-      const settings = [...settingsOf(parseArguments(defaults), false), ...settingsOf(args, true)];
+      const given = [...settingsOf(parseArguments(defaults), false), ...settingsOf(args, true)];
+      const settings = withImageVariables(given, process.env, (more) => settingsOf(more, true));
       return new Config([...ownDirectory(settings), ...settings]);
     };
     config = read();
@@ -190,6 +193,8 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
     setInliningBudget(serving.server.routing !== null);
     if (serving.server.routing !== null) putCompilerBehind();
     void done.then(() => serving.pages?.close());
+    if (config.bool('set-proc-title'))
+      extendProcessTitle(`${serving.addresses[0]}${serving.server.routing === null ? '' : ' [cluster]'}`);
     const pidFile = config.get('pidfile');
     if (pidFile !== '') removePidFile = writePidFile(path.resolve(config.get('dir'), pidFile), log);
     await ready(serving);

@@ -6,6 +6,7 @@ import * as path from 'node:path';
 import { formatAddress } from './base/address.ts';
 import { GrammeError } from './base/errors.ts';
 import { VERSION } from './base/version.ts';
+import { requireBusSecret } from './config/bus-secret.ts';
 import type { Config } from './config/config.ts';
 import { fileBytes } from './config/file-text.ts';
 import { type HttpPages, servePages } from './platform/net/http.ts';
@@ -69,6 +70,7 @@ export async function serve(
   onStopped: () => void,
   onOpened: (server: GrammeServer) => void = () => {},
 ): Promise<Serving> {
+  requireBusSecret(config);
   const tooFew = fitMaxClients(config, openFilesLimit(), ports.log);
   if (tooFew !== null) throw new GrammeError('CONFIG', tooFew);
   logMemoryPlan(config, ports.host, ports.log);

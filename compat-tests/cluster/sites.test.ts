@@ -411,7 +411,7 @@ test('without a secret, a node that binds more than loopback does not start with
   const directives = { 'site-seeds': siteAddressOf(await nodePort()), bind: '0.0.0.0' };
   const { code, output } = await (await launchNode(t, { directives })).child.exited();
   assert.equal(code, 1);
-  assert.match(output, /site-seeds needs cluster-secret/);
+  assert.match(output, /needs cluster-secret/);
 });
 
 test('without site-seeds no port is opened, and nothing of sites is shown or kept', async (t) => {

@@ -135,6 +135,27 @@ longTest('the image protects a server as those of Redis and Valkey do', { skip }
     await inContainer(image, volume, image.user, [...image.entrypoint, ...command], check, env);
 });
 
+longTest('the variables of Redis Stack and Bitnami reach a server, whatever starts it', { skip }, async () => {
+  const image = buildImage('drop-in');
+  const check = async (container: Container) => {
+    assert.match(await container.succeeds('env', '-u', 'REDISCLI_AUTH', 'redis-cli', 'get', 'k'), /NOAUTH/);
+    assert.equal(await container.succeeds('redis-cli', '--raw', 'config', 'get', 'timeout'), 'timeout\n77\n');
+  };
+  for (const [command, env] of [
+    [image.entrypoint, { REDIS_ARGS: '--timeout 77 --requirepass secret' }],
+    [[...image.entrypoint, 'sh', '-c', 'redis-server'], { REDIS_ARGS: '--timeout 77', REDIS_PASSWORD: 'secret' }],
+    [['valkey-server', '--requirepass', 'secret'], { REDIS_ARGS: '--timeout 77', REDIS_PASSWORD: 'other' }],
+  ] as const)
+    await inContainer(image, newVolume(999, 999, 0o755), image.user, [...command], check, env);
+});
+
+longTest('gramme init finds its files in the image', { skip }, () => {
+  const out = `${scratchDirectory('init')}/cluster`;
+  const { image } = machine();
+  execFileSync(process.execPath, [`${image.root}/opt/gramme/bin/gramme`, 'init', 'db1', '--out', out]);
+  assert.ok(fs.existsSync(`${out}/gramme-proxy.service`));
+});
+
 longTest(
   'files that only their owner may read reach the server, and stay as they are',
   { skip: skip || noOpenssl },

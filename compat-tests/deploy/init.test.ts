@@ -315,6 +315,38 @@ longTest('a rehearsal grows from one node to three, by the commands that the too
   assert.equal(await redis.get('gramme:greeting'), 'hello');
 });
 
+for (const lacksMinimums of [false, true])
+  longTest(
+    `a durable server${lacksMinimums ? ' without minimums' : ''} grows under load, and then serves no key alone`,
+    { skip },
+    async (t) => {
+      const operator = new Operator(t);
+      const hosts = lacksMinimums ? ['127.0.0.21', '127.0.0.22'] : ['127.0.0.31', '127.0.0.32'];
+      const start = (printed: string) => operator.launch(`exec ${/gramme-server .*/.exec(printed)![0]}`);
+      const founded = await operator.run(`gramme init ${hosts[0]} --local`);
+      if (lacksMinimums) await operator.run('sed -i /-min-nodes/d gramme-cluster/*/gramme.conf');
+      start(founded);
+      await operator.allIsWell([`${hosts[0]}:6379`]);
+      const newClient = () => new Redis({ host: hosts[0], ...operator.login });
+      const reader = newClient();
+      atEnd(t, () => reader.disconnect());
+      const check = countOn(t, newClient(), 'count');
+      const added = await operator.run(`gramme init --add ${hosts[1]}`);
+      if (lacksMinimums) assert.match(await operator.run(/.*CONFIG SET.*/.exec(added)![0]), /^OK$/m);
+      const second = start(added);
+      let hasGrown = false;
+      const grown = operator.allIsWell(hosts.map((host) => `${host}:6379`)).finally(() => (hasGrown = true));
+      for (; !hasGrown; await sleep(10)) await reader.get('count');
+      await grown;
+      await check();
+      const answer = await operator.run('. gramme-cluster/ops.env; ! gramme may-stop');
+      assert.match(answer, /read-min-nodes needs 2 nodes, and 1 would be left/);
+      await second.kill();
+      await eventually(() => assert.rejects(reader.get('count'), /NOREPLICAS/));
+      await assert.rejects(reader.set('other', 1), /NOREPLICAS/);
+    },
+  );
+
 longTest('install.sh fails if the node ends after it has opened its port for clients', { skip }, async (t) => {
   const operator = new Operator(t);
   const [host] = operator.machines(['failing.example.org']);

@@ -160,7 +160,7 @@ releaseTest('Kubernetes takes the manifest, under its strictest rules', { skip: 
   const wanted = set.spec.template.spec.containers[0].env.flatMap(({ valueFrom }) => valueFrom.secretKeyRef ?? []);
   const secret = JSON.parse(await shell(`${commandInHeader(MANIFEST, 'kubectl create secret')} --output json`));
   assert.deepEqual(
-    wanted.map(({ name, key }) => `${name}/${key}`).sort(),
+    [...new Set(wanted.map(({ name, key }) => `${name}/${key}`))].sort(),
     Object.keys(secret.data).map((key) => `${secret.metadata.name}/${key}`),
   );
   const [budget] = objectsOf<{ spec: { selector: unknown } }>('PodDisruptionBudget');

@@ -226,5 +226,5 @@ test('the configuration in docs/CLUSTER.md is taken, and all its guards hold on 
   const [, text] = /```conf\n(.*?)```/s.exec(read('docs/CLUSTER.md'))!;
   const config = new Config(parseConfigText(text, () => []));
   assert.deepEqual([...config.warnings, ...config.idle, ...contradictions(config)], []);
-  assert.deepEqual(weakGuards(config, { hasPeers: true, copies: 3, hosts: 3, isDefaultOpen: false, sites: [] }), []);
+  assert.deepEqual(weakGuards(config, { copies: 3, hosts: 3, isDefaultOpen: false, sites: [] }), []);
 });

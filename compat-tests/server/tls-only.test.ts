@@ -113,7 +113,8 @@ describe('nodes with TLS', { skip: noOpenssl }, () => {
     assert.equal(JSON.parse(status.said).up, 2);
     assert.equal(JSON.parse(exported.said).keys, 50);
     const plain = await startNode(t);
-    const imported = await runHere('import', url(ports[0]), '--port', String(plain.port), ...flags);
+    const sourceFlags = flags.map((word) => word.replace(/^--/, '--source-'));
+    const imported = await runHere('import', url(ports[0]), '--port', String(plain.port), ...sourceFlags);
     const bench = await runHere(
       'bench',
       '--tls',

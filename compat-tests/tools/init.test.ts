@@ -104,14 +104,15 @@ test('secrets are private and not printed, and the nodes get only hashes of the 
 });
 
 test('each size and profile has its directives, without a contradiction or a weak guard', async (t) => {
-  const names = ['appendfsync', 'write-min-nodes', 'maxmemory', 'maxmemory-policy'];
+  const names = ['appendfsync', 'write-min-nodes', 'read-min-nodes', 'maxmemory', 'maxmemory-policy'];
   for (const [size, args, expected, printed] of [
-    [1, [], 'always 1 0 noeviction', /durable: .* only copy/],
-    [2, [], 'always 2 0 noeviction', /warning: With two nodes, one failure stops durable writes and key groups/],
-    [3, ['--profile', 'durable'], 'always 2 0 noeviction', /refuses writes/],
-    [3, ['--profile', 'cache'], 'everysec 1 0 noeviction', /last second of writes can be lost/],
-    [3, ['--cache', '2GB'], 'everysec 1 2147483648 allkeys-lru', /Above 2gb, the least recently used/],
-    [5, [], 'always 2 0 noeviction', /A fourth node ends the lead/],
+    [1, [], 'always 2 2 0 noeviction', /durable: .* only copy/],
+    [2, [], 'always 2 2 0 noeviction', /warning: With two nodes, one failure stops reads and writes/],
+    [2, ['--profile', 'cache'], 'everysec 1 1 0 noeviction', /warning: With two nodes, one failure stops key groups/],
+    [3, ['--profile', 'durable'], 'always 2 2 0 noeviction', /refuses reads and writes/],
+    [3, ['--profile', 'cache'], 'everysec 1 1 0 noeviction', /last second of writes can be lost/],
+    [3, ['--cache', '2GB'], 'everysec 1 1 2147483648 allkeys-lru', /Above 2gb, the least recently used/],
+    [5, [], 'always 2 2 0 noeviction', /A fourth node ends the lead/],
   ] as const) {
     const hosts = Array.from({ length: size }, (_, i) => `node-${i}`);
     const { said, configOf } = await cluster(t, [...hosts, ...args]);
@@ -120,7 +121,7 @@ test('each size and profile has its directives, without a contradiction or a wea
     assert.equal(config.num('cluster-founders'), { 1: 1, 2: 2, 3: 2, 5: 3 }[size]);
     assert.match(said, printed);
     assert.equal(said.includes('warning'), size === 2);
-    const shape = { hasPeers: true, copies: Math.min(size, 3), hosts: size, isDefaultOpen: false, sites: [] };
+    const shape = { copies: Math.min(size, 3), hosts: size, isDefaultOpen: false, sites: [] };
     assert.deepEqual([...config.warnings, ...config.idle, ...contradictions(config), ...weakGuards(config, shape)], []);
   }
 });
@@ -225,7 +226,8 @@ test('a further node has the edits of the others, but none of their own lines', 
   const before = contents(out);
   const { said } = await init('--add', '10.0.0.2');
   assert.match(said, /Install the folder of a.example.org again/);
-  assert.match(said, /fourth node ends the lead.*write-min-nodes 2.*warning: With two nodes/s);
+  assert.match(said, /fourth node ends the lead.*warning: With two nodes, one failure stops reads and writes/s);
+  assert.doesNotMatch(said, /CONFIG SET/);
   const list = before['ops.env'].replace(/NODES=.*/, '$&,10.0.0.2:6379');
   assert.deepEqual({ ...contents(out), ...before, 'ops.env': list }, contents(out));
   const [old, added] = ['a.example.org', '10.0.0.2'].map(configOf);
@@ -239,6 +241,22 @@ test('a further node has the edits of the others, but none of their own lines', 
     'cluster-announce-hostname': '',
   });
   assert.deepEqual(...([added, old].map(({ users }) => users.map(({ values }) => values)) as [unknown, unknown]));
+});
+
+test('a durable server whose file lacks the minimums gets them when it grows, unless it has others', async (t) => {
+  const hosts = ['127.0.0.11', '127.0.0.12'];
+  for (const [profile, own, expected, command] of [
+    ['durable', '', '2 2', 'CONFIG SET write-min-nodes 2 read-min-nodes 2'],
+    ['durable', 'read-min-nodes 1', '2 1', 'CONFIG SET write-min-nodes 2'],
+    ['cache', '', '1 1', undefined],
+  ]) {
+    const { out, init, read, configOf } = await cluster(t, [hosts[0], '--local', '--profile', profile!]);
+    const file = `${hosts[0]}/gramme.conf`;
+    fs.writeFileSync(`${out}/${file}`, read(file).replace(/^\w+-min-nodes .*\n/gm, '') + own);
+    assert.equal(/CONFIG SET.*/.exec((await init('--add', hosts[1])).said)?.[0], command);
+    for (const config of hosts.map(configOf))
+      assert.equal(`${config.get('write-min-nodes')} ${config.get('read-min-nodes')}`, expected);
+  }
 });
 
 test('a renewal changes only certificates, and replaces a key that was removed', async (t) => {
@@ -256,12 +274,12 @@ test('a renewal changes only certificates, and replaces a key that was removed',
   for (const host of THREE) assert.ok(new X509Certificate(read(`${host}/node.crt`)).verify(authority.publicKey));
 });
 
-test('ops.env lists all nodes, also after --add to a file of 0.9.0 or to one with edits', async (t) => {
+test('ops.env lists all nodes, also after --add to a file with edits', async (t) => {
   const { out, init, read, variable } = await cluster(t, THREE);
   const nodes = () => variable('ops.env', 'GRAMME_NODES').split(',');
   const three = ['gramme-1.example.org:6379', '10.0.0.2:6379', '[fd00::3]:6379'];
   assert.deepEqual(nodes(), three);
-  fs.writeFileSync(`${out}/ops.env`, `${read('ops.env').replace(/.*GRAMME_NODES.*\n/, '')}export OWN=yes`);
+  fs.writeFileSync(`${out}/ops.env`, `${read('ops.env')}export OWN=yes`);
   await init('--add', 'fourth');
   assert.deepEqual(nodes().sort(), [...three, 'fourth:6379'].sort());
   fs.writeFileSync(`${out}/ops.env`, read('ops.env').replace(',fourth:6379', ''));

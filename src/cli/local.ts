@@ -11,8 +11,11 @@ import * as path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { BUS_PORT_OFFSET } from '../base/limits.ts';
-import { asText, parseArguments } from '../config/config.ts';
+import { asBytes, asText, parseArguments, quoteWord, SECRET, type Setting } from '../config/config.ts';
 import { ALLOCATOR_SETTINGS } from '../platform/os/allocator.ts';
+import { makePrivateDirectory, PRIVATE_FILE_MODE } from '../platform/os/backup-permissions.ts';
+import { literalPattern } from '../platform/os/file-patterns.ts';
+import { replaceFile } from '../platform/os/replace-file.ts';
 import { type Reply, ToolConnection } from './client/connection.ts';
 import { infoFields, listOf, pairs, printLine, printProgress, sayJson } from './client/node-options.ts';
 import { UsageError } from './client/usage-error.ts';
@@ -62,17 +65,32 @@ const SERVER = fileURLToPath(new URL('../../bin/gramme-server', import.meta.url)
 /** Returns the cluster's secret. It is kept with the data, so that the same cluster can be started again. */
 function secretIn(directory: string): string {
   const file = path.join(directory, 'secret');
-  if (!fs.existsSync(file)) fs.writeFileSync(file, randomBytes(32).toString('hex'), { mode: 0o600 });
+  if (!fs.existsSync(file)) fs.writeFileSync(file, randomBytes(32).toString('hex'), { mode: PRIVATE_FILE_MODE });
   return fs.readFileSync(file, 'utf8').trim();
+}
+
+const isSecret = ({ name }: Setting) => SECRET.test(name);
+
+/** Writes the directives that hold secrets into a private file, and returns its path. All users can see arguments. */
+async function writeSecrets(directory: string, password: string | undefined, directives: string[]): Promise<string> {
+  const lines = [
+    ['cluster-secret', secretIn(directory)],
+    ...(password === undefined ? [] : [['requirepass', asBytes('requirepass', password)]]),
+    ...parseArguments(directives)
+      .settings.filter(isSecret)
+      .map(({ name, values }) => [name, ...values]),
+  ];
+  const file = path.join(directory, 'secrets.conf');
+  await replaceFile(file, lines.map((words) => `${words.map(quoteWord).join(' ')}\n`).join(''));
+  return file;
 }
 
 function start(place: Place, directives: string[], directory: string): LocalNode {
   const name = `${place.site ?? ''}${place.number}`;
   const file = path.join(directory, `node-${name}.log`);
-  const log = fs.openSync(file, 'a');
+  const log = fs.openSync(file, 'a', PRIVATE_FILE_MODE);
   const logFrom = fs.fstatSync(log).size;
   const data = path.join(directory, `node-${name}`);
-  fs.mkdirSync(data, { recursive: true });
   // The servers run without a TypeScript loader, so they can load the guard only when it is compiled.
   const guard = import.meta.url.endsWith('.js')
     ? ['--import', new URL('../cli/parent-guard.js', import.meta.url).href]
@@ -115,16 +133,18 @@ const OWN_PORTS = [
   'cluster-announce-bus-port',
 ];
 
-/** Turns the directives for all nodes into those of node `i` (from 0). */
+/** Turns the directives for all nodes into the arguments of node `i` (from 0), which leave out all secrets. */
 export function directivesOf(i: number, directives: readonly string[]): string[] {
   const { file, settings } = parseArguments(directives);
   if (file !== null) throw new UsageError(`'${file}': expected a directive, as in --appendfsync always`);
-  return settings.flatMap(({ name, values }) => [
-    `--${name}`,
-    ...(OWN_PORTS.includes(name) && Number(values[0]) > 0
-      ? [String(Number(values[0]) + i)]
-      : values.map((word) => asText(name, word))),
-  ]);
+  return settings
+    .filter((setting) => !isSecret(setting))
+    .flatMap(({ name, values }) => [
+      `--${name}`,
+      ...(OWN_PORTS.includes(name) && Number(values[0]) > 0
+        ? [String(Number(values[0]) + i)]
+        : values.map((word) => asText(name, word))),
+    ]);
 }
 
 /** Sends one command to a node. Rejects if the node does not answer, or replies with an error. */
@@ -176,13 +196,13 @@ export async function local(size: number, directives: string[], options: LocalOp
   if (!Number.isInteger(first) || first < 1 || first + total + BUS_PORT_OFFSET > 65_536)
     throw new UsageError(`--port must leave room for the bus ports, ${BUS_PORT_OFFSET} above the client ports`);
   const directory = path.resolve(options.dir);
-  fs.mkdirSync(directory, { recursive: true });
+  await makePrivateDirectory(directory);
   const places = Array.from(
     { length: total },
     (_, i): Place => ({ number: (i % size) + 1, site: sites?.siteOf(i), port: first + i }),
   );
-  const common = ['--cluster-auto-join', 'yes', '--cluster-secret', secretIn(directory), '--bind', '127.0.0.1'];
-  if (options.password !== undefined) common.push('--requirepass', options.password);
+  const secrets = await writeSecrets(directory, options.password, directives);
+  const common = ['--cluster-auto-join', 'yes', '--bind', '127.0.0.1', '--include', literalPattern(secrets)];
   for (const name of ['n', 'r', 'w', 'partitions'] as const)
     if (options[name] !== undefined) common.push(`--cluster-${name}`, String(options[name]));
   try {

@@ -2,6 +2,7 @@
  * Lists the directives that are shared by the whole cluster, and those that each node sets for itself but that should
  * be the same on all nodes (docs/SETTINGS.md). It also says which directives make a server part of a cluster.
  */
+import { isLoopback } from '../base/address.ts';
 import type { Config } from './config.ts';
 import { DIRECTIVES } from './directives.ts';
 
@@ -43,4 +44,9 @@ export function isInCluster(config: Config): boolean {
  */
 export function hasPeers(config: Config): boolean {
   return isInCluster(config) || config.list('site-seeds').length > 0;
+}
+
+/** Returns true if no other machine can reach the node's bus or its ports for clients. */
+export function listensOnlyOnLoopback(config: Config): boolean {
+  return config.list('bind').every((bind) => isLoopback(bind.replace(/^-/, '')));
 }

@@ -416,11 +416,12 @@ test('the directives that a takeover reads are not listed as having no effect', 
 });
 
 test('a guard that can not do its job says so', () => {
-  const well = { hasPeers: true, copies: 3, hosts: 3, isDefaultOpen: false, sites: ['b'] };
+  const well = { copies: 3, hosts: 3, isDefaultOpen: false, sites: ['b'] };
   const cases: [lines: string, facts: Partial<GuardFacts>, said: RegExp][] = [
     ['min-replicas-to-write 1', { copies: 1 }, /^min-replicas-to-write asks for more copies than there are/],
     ['write-min-nodes 3', { copies: 2 }, /^write-min-nodes asks for more/],
     ['read-min-nodes 3', { copies: 2 }, /^read-min-nodes asks for more/],
+    ['cluster-n 1\nwrite-min-nodes 2', { copies: 1 }, /^write-min-nodes asks for more/],
     ['durable-writes 2', { copies: 2 }, /^durable-writes asks for more/],
     ['', { hosts: 2 }, /on one machine/],
     ['requirepass x', { isDefaultOpen: true }, /needs no password/],
@@ -432,8 +433,7 @@ test('a guard that can not do its job says so', () => {
     assert.match(weakGuards(read(lines), { ...well, ...facts }).join(), said);
   }
   assert.match(weakGuards(read('engine memory\nappendfsync always'), well).join(), /keeps nothing on disk/);
-  assert.match(weakGuards(read('bind *'), well).join(), /cluster-secret is not set/);
-  assert.deepEqual(weakGuards(read('bind *'), { ...well, hasPeers: false }), []);
+  assert.deepEqual(weakGuards(read('write-min-nodes 2\nread-min-nodes 2'), { ...well, copies: 1, hosts: 1 }), []);
 });
 
 test('what is promised about replicas holds for nodes, or is said not to', () => {

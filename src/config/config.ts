@@ -67,6 +67,12 @@ export interface Leftover {
   changedMs: number;
 }
 
+/** Returns true if the Sentinel port speaks TLS without being told to, because the node has no port for plain text. */
+function sentinelFollowsTls(config: Config): boolean {
+  const isTlsOnly = config.num('port') === 0 && config.num('tls-port') > 0;
+  return isTlsOnly && config.num('sentinel-port') > 0 && !config.isGiven('sentinel-tls');
+}
+
 export class Config {
   /** Warnings for the log about settings that are accepted but not honoured. */
   readonly warnings: string[] = [];
@@ -114,6 +120,7 @@ export class Config {
     const nameless = sentinelConflict(this);
     if (nameless !== null) throw problem('sentinel-port', nameless);
     this.onChange('sentinel-master-name', sentinelConflict);
+    if (sentinelFollowsTls(this)) this.reflect('sentinel-tls', 'yes');
     this.includedUsers = new Set(this.users.filter(({ depth = 0 }) => depth > 0).map(({ values }) => values[0]));
     this.users = withoutOverridden(this.users);
   }

@@ -8,7 +8,7 @@ const TLS_ONLY = 'port 0,tls-port 6380';
 const SENTINEL = 'sentinel-master-name main,sentinel-port 26379';
 /** The directive that the warning names, the lines that cause the warning, and the lines that end it. */
 const CASES = [
-  ['sentinel-tls', `${TLS_ONLY},${SENTINEL}`, 'sentinel-tls yes'],
+  ['sentinel-tls', `${TLS_ONLY},${SENTINEL},sentinel-tls no`, 'sentinel-tls yes'],
   ['tls-cluster', `${TLS_ONLY},cluster-seeds a:1`, 'tls-cluster yes'],
   ['tls-replication', `${TLS_ONLY},site-seeds a:1`, 'tls-replication yes'],
   ['tls-cert-file', 'tls-cert-file node.crt', 'tls-cluster optional,cluster-port 1'],

@@ -4,7 +4,7 @@
  * `session/user-contradictions.ts` does the same for the rules of users.
  */
 import { isIp, isLoopback, parseAddress } from '../base/address.ts';
-import { hasPeers, isInCluster } from './cluster-directives.ts';
+import { hasPeers, isInCluster, listensOnlyOnLoopback } from './cluster-directives.ts';
 import type { Config } from './config.ts';
 import { busTls, siteTls } from './tls-options.ts';
 import { EVENT_CLASSES } from './value-forms.ts';
@@ -57,7 +57,7 @@ function inPlainText(config: Config): Rule[] {
     ],
     [
       isTlsOnly && has(config, 'sentinel-port') && !hasTlsSentinel(config),
-      'sentinel-tls is no, so sentinel-port takes passwords in plain text, although the port for data needs TLS. Set sentinel-tls yes',
+      'sentinel-tls is no, so sentinel-port takes passwords in plain text, although the port for data needs TLS. Remove sentinel-tls',
     ],
     [
       isTlsOnly && isInCluster(config) && busTls(config) === null,
@@ -124,7 +124,7 @@ function isHiddenFromSeeds(config: Config): boolean {
   const hosts = config.list('cluster-seeds').map((seed) => parseAddress(seed)?.host ?? '');
   return (
     hosts.some((host) => isIp(host) && !isLoopback(host)) &&
-    config.list('bind').every((bind) => isLoopback(bind.replace(/^-/, ''))) &&
+    listensOnlyOnLoopback(config) &&
     !has(config, 'cluster-announce-ip')
   );
 }

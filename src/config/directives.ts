@@ -143,7 +143,13 @@ export const SECTIONS: Record<string, Row[]> = {
       'Accepted; the log says when the server is ready.',
     ],
     ['always-show-logo', 'no', 'start', yesNo, 'Accepted; there is no logo.'],
-    ['set-proc-title', 'yes', 'start', yesNo, "With yes, the process title shows the server's address and mode."],
+    [
+      'set-proc-title',
+      'yes',
+      'start',
+      yesNo,
+      "With yes, the process title shows the server's address and mode. It never shows the arguments.",
+    ],
     [
       'proc-title-template',
       '{title} {listen-addr} {server-mode}',
@@ -459,7 +465,7 @@ export const SECTIONS: Record<string, Row[]> = {
       '',
       'run',
       text,
-      'Secret that all nodes of the cluster share. It authenticates connections on the bus and between sites. To change it, use cluster-new-secret.',
+      'Secret that all nodes of the cluster share. It authenticates connections on the bus and between sites. A bus that listens beyond loopback needs it. To change it, use cluster-new-secret.',
       file,
     ],
     [
@@ -593,7 +599,13 @@ export const SECTIONS: Record<string, Row[]> = {
       port,
       'Port at which this node acts as a Sentinel, usually 26379; 0 for none. All nodes name the same master there. It needs sentinel-master-name.',
     ],
-    ['sentinel-tls', 'no', 'start', yesNo, 'With yes, sentinel-port speaks TLS, and names the TLS port of the master.'],
+    [
+      'sentinel-tls',
+      'no',
+      'start',
+      yesNo,
+      'With yes, sentinel-port speaks TLS, and names the TLS port of the master. With port 0 the default is yes.',
+    ],
     ['sentinel-login', 'yes', 'run', yesNo, 'With no, sentinel-port answers without a login.'],
     [
       'sentinel-announce-port',

@@ -3,12 +3,10 @@
  * above the number of replicas. The server still runs, because a growing cluster may meet the setting later. `INFO`,
  * `gramme status` and the log at startup report each weak guard.
  */
-import { isLoopback } from '../base/address.ts';
 import type { Config } from './config.ts';
 import { copiesAsked } from './replica-directives.ts';
 
 export interface GuardFacts {
-  hasPeers: boolean;
   /** Number of replicas of each key, and number of distinct machines among the members. */
   copies: number;
   hosts: number;
@@ -26,9 +24,11 @@ export function weakGuards(config: Config, facts: GuardFacts): string[] {
 const when = (is: boolean, sentence: string) => (is ? [sentence] : []);
 
 function ofCopies(config: Config, { copies, hosts }: GuardFacts): string[] {
+  // A server has these minimums so that they apply as soon as it gets a second member.
+  const isOnlyMember = copies === 1 && config.num('cluster-n') > 1;
+  const minimums = isOnlyMember ? [] : ['write-min-nodes', 'read-min-nodes'];
   const asked = {
-    'write-min-nodes': config.num('write-min-nodes'),
-    'read-min-nodes': config.num('read-min-nodes'),
+    ...Object.fromEntries(minimums.map((name) => [name, config.num(name)])),
     'min-replicas-to-write': copiesAsked(config),
     'durable-writes': config.num('durable-writes') + 1,
   };
@@ -48,18 +48,11 @@ function ofCopies(config: Config, { copies, hosts }: GuardFacts): string[] {
   ];
 }
 
-function ofAccess(config: Config, { hasPeers, isDefaultOpen }: GuardFacts): string[] {
-  const isReachable = !config.list('bind').every((bind) => isLoopback(bind.replace(/^-/, '')));
-  return [
-    ...when(
-      config.get('requirepass') !== '' && isDefaultOpen,
-      'requirepass is set, but the default user has nopass and needs no password',
-    ),
-    ...when(
-      hasPeers && isReachable && config.get('cluster-secret') === '',
-      'cluster-secret is not set, so whoever reaches the bus port can join the cluster',
-    ),
-  ];
+function ofAccess(config: Config, { isDefaultOpen }: GuardFacts): string[] {
+  return when(
+    config.get('requirepass') !== '' && isDefaultOpen,
+    'requirepass is set, but the default user has nopass and needs no password',
+  );
 }
 
 function ofSites(config: Config, { sites }: GuardFacts): string[] {

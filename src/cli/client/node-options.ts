@@ -79,12 +79,19 @@ const TLS_OPTIONS: readonly (readonly [flags: string, text: string, variable?: s
   ['--tls-ciphersuites <list>', 'cipher suites of TLS 1.3'],
 ];
 
+/** Turns TLS on if the command line or the environment, whichever `source` selects, names a file for TLS. */
+function implyTls(command: Command, source: 'cli' | 'env'): void {
+  const isNamed = (name: string) => command.getOptionValueSource(name) === source && command.getOptionValue(name);
+  if (['cacert', 'cacertdir', 'cert'].some(isNamed)) command.setOptionValue('tls', true);
+}
+
 /** Adds the options for logging in and for TLS. */
 export function accessOptions(command: Command): Command {
   command
     .option('--user <name>', 'user to log in as; the default user unless set')
     .option('-a, --password <password>', "the user's password (or GRAMME_PASSWORD)")
-    .option('--tls', 'speak TLS');
+    .option('--tls', 'speak TLS; --cacert, --cacertdir and --cert imply it')
+    .hook('preAction', () => implyTls(command, 'cli'));
   return tlsOptions(command);
 }
 
@@ -119,7 +126,11 @@ function applyUrl(command: Command): void {
   if (!Number.isInteger(port) || port < 1 || port > 65_535) throw new UsageError('--port is a number from 1 to 65535');
   const argument = command.args[command.registeredArguments.findIndex((a) => a.name() === 'server')];
   const url: string = argument ?? command.getOptionValue('url') ?? '';
-  if (url === '') return;
+  // The variables for TLS may be meant for another server, so they do not override the scheme of a URL.
+  if (url === '') {
+    implyTls(command, 'env');
+    return;
+  }
   const isGiven = (name: string) => command.getOptionValueSource(name) === 'cli';
   for (const [name, value] of Object.entries({ url, ...targetIn(url) })) {
     if (!isGiven(name)) command.setOptionValue(name, value);

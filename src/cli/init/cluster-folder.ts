@@ -15,7 +15,7 @@ import { flawOf, type Identity, isForAnother, namesIn } from './certificates.ts'
 import { type Host, readHost } from './hosts.ts';
 import { appEnv, clientProgram, opsEnv, withNodes } from './logins.ts';
 import { MODES, type NewFile } from './new-files.ts';
-import { GROWN_FILE, grownText, type Secrets } from './node-config.ts';
+import { GROWN_FILE, type Secrets } from './node-config.ts';
 import { PROXY_ENV, PROXY_UNIT, proxyEnv } from './proxy-files.ts';
 
 const TOP_FILES = ['ca.crt', 'ca.key', 'ops.env', 'app.env', 'client.mjs', PROXY_ENV, PROXY_UNIT];
@@ -96,17 +96,17 @@ export class ClusterFolder {
     ];
   }
 
-  /** Returns the file that keeps a former single server from founding a cluster again, unless the folder has that file. */
-  grownFiles({ folder }: Host, seeds: readonly string[]): NewFile[] {
-    const file = { path: this.pathOf(folder, GROWN_FILE), content: grownText(seeds), mode: MODES.plain };
+  /** Returns the `grown.conf` of a single server that gets further nodes, or nothing if its folder has one already. */
+  grownFiles({ folder }: Host, content: string): NewFile[] {
+    const file = { path: this.pathOf(folder, GROWN_FILE), content, mode: MODES.plain };
     return fs.existsSync(file.path) ? [] : [file];
   }
 
   /** Returns `ops.env` with further nodes, unless the operator keeps that file elsewhere. */
-  extendedLogin(earlier: readonly string[], added: readonly string[]): NewFile[] {
+  extendedLogin(added: readonly string[]): NewFile[] {
     if (!fs.existsSync(this.pathOf('ops.env'))) return [];
     const file = fs.realpathSync(this.pathOf('ops.env'));
-    const content = Buffer.from(withNodes(fs.readFileSync(file, 'latin1'), earlier, added), 'latin1');
+    const content = Buffer.from(withNodes(fs.readFileSync(file, 'latin1'), added), 'latin1');
     return [{ path: file, content, mode: fs.statSync(file).mode & 0o777, replaces: true }];
   }
 

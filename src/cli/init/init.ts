@@ -13,7 +13,7 @@ import { ClusterFolder } from './cluster-folder.ts';
 import { checkHosts, type Host, readHost } from './hosts.ts';
 import { MODES, type NewFile, writeAll } from './new-files.ts';
 import { afterAdding, afterFounding, afterRenewing, type Report } from './next-steps.ts';
-import { type Choices, configFor, configLike, PORTS } from './node-config.ts';
+import { type Choices, configFor, configLike, grownText, lackingMinimums, PORTS } from './node-config.ts';
 
 export interface InitOptions {
   out: string;
@@ -116,16 +116,18 @@ async function add(folder: ClusterFolder, hosts: readonly Host[], options: InitO
   const busPort = model.config.num('cluster-port') || PORTS.bus;
   const seeds = [...earlier, ...hosts].map(({ name }) => formatAddress(name, busPort));
   const wasSingle = earlier.length === 1 && model.config.list('cluster-seeds').length === 1;
-  const grownFiles = wasSingle ? folder.grownFiles(model.host, seeds) : [];
+  const lacking = lackingMinimums(model.config);
+  const growth = grownText(seeds, lacking);
+  const grownFiles = wasSingle ? folder.grownFiles(model.host, growth) : [];
   const grown = grownFiles.length > 0 ? model.host : null;
   const aliases = options.alias?.map(readHost) ?? folder.readAliases(model.host);
   const { files, expiry } = await newNodes(folder, authority, hosts, aliases, (host) =>
-    Buffer.from(configLike(model.text, host, isLocal ? folder.pathOf(host.folder) : null, seeds), 'latin1'),
+    Buffer.from(configLike(model.text, host, isLocal ? folder.pathOf(host.folder) : null, growth), 'latin1'),
   );
   const addressOf = ({ name }: Host) => formatAddress(name, model.config.num('tls-port') || PORTS.client);
-  writeAll([...grownFiles, ...files, ...folder.extendedLogin(earlier.map(addressOf), hosts.map(addressOf))]);
+  writeAll([...grownFiles, ...files, ...folder.extendedLogin(hosts.map(addressOf))]);
   const written = { out: folder.given, hosts, isLocal, expiry, authorityExpiry: expiryOf(authority.certificate) };
-  return afterAdding(written, model, earlier.length + hosts.length, grown);
+  return afterAdding(written, model, earlier.length + hosts.length, grown, lacking);
 }
 
 /** A node keeps its key, so that a single file changes, and the folder never has a key and a certificate that differ. */

@@ -25,15 +25,12 @@ export function opsEnv(hosts: readonly Host[], password: string, authority: stri
 
 const NODES_LINE = /^export GRAMME_NODES=(['"]?)([^'"\r\n]*)\1[ \t]*(?=\r?$)/m;
 
-/**
- * Returns the text of `ops.env` with further nodes in its list. The operator's other edits stay.
- * @param earlier the addresses that begin the list if the file has none, as a file of 0.9.0
- */
-export function withNodes(text: string, earlier: readonly string[], added: readonly string[]): string {
-  const listed = NODES_LINE.exec(text)?.[2].split(/[\s,]+/);
-  const nodes = new Set([...(listed ?? earlier), ...added].filter((address) => address !== ''));
-  const line = `export GRAMME_NODES=${shellWord([...nodes].join())}`;
-  return listed === undefined ? `${text.trimEnd()}\n${line}\n` : text.replace(NODES_LINE, () => line);
+/** Returns the text of `ops.env` with further nodes in its list, if it has one. The operator's other edits stay. */
+export function withNodes(text: string, added: readonly string[]): string {
+  return text.replace(NODES_LINE, (_line, _quote, listed: string) => {
+    const nodes = new Set([...listed.split(/[\s,]+/), ...added].filter((address) => address !== ''));
+    return `export GRAMME_NODES=${shellWord([...nodes].join())}`;
+  });
 }
 
 /** The names differ from those that the tool reads, so that one shell can have both logins. */

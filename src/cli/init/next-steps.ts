@@ -29,7 +29,8 @@ const NO_LEAD = `A fourth node ends the lead, which is the one node that runs al
 commands of its share of the keys, so scripts and transactions on several keys become slower.`;
 const NO_METRICS_BIND =
   "metrics-bind is not copied, because it has another machine's address. Add it to each new gramme.conf, or Prometheus can't reach that node.";
-const TWO_NODES = 'With two nodes, one failure stops durable writes and key groups. Three nodes survive one failure.';
+const twoNodes = (isDurable: boolean) =>
+  `With two nodes, one failure stops ${isDurable ? 'reads and writes' : 'key groups'}. Three nodes survive one failure.`;
 
 /** With a stricter umask, npm would install a package that only root can read. */
 const INSTALL_PACKAGE = `sudo sh -c 'umask 022 && npm install --global ./gramme-${VERSION}.tgz'`;
@@ -94,7 +95,7 @@ function profileNote({ hosts, isDurable, cacheSize }: Choices): string {
       : `The profile is cache: a power cut can lose the last second of writes, and this one node has the only copy.\n${eviction}`;
   return isDurable
     ? `The profile is durable: two nodes have a write on disk before its reply, so crashes and power cuts lose none.
-A node that reaches no other node refuses writes.`
+A node that reaches no other node refuses reads and writes.`
     : `The profile is cache: two nodes have a write in memory before its reply, so the failure of one node loses none.
 If two machines lose power, the last second of writes can be lost. A node that is cut off still takes writes.\n${eviction}`;
 }
@@ -113,23 +114,36 @@ Keep that folder private: it has the passwords, and the key of the certificate a
       ...(written.isLocal ? [] : [PROXY_STEPS]),
       expiryNote(written),
     ],
-    warnings: length === 2 ? [TWO_NODES] : [],
+    warnings: length === 2 ? [twoNodes(choices.isDurable)] : [],
   };
+}
+
+/** Returns the step that gives a running cluster these lines, because a node that joins takes the cluster's values. */
+function minimumsStep(written: Written, lines: readonly string[], grown: Host | null): string {
+  const send = `redis-cli -u "$GRAMME_URL" --cacert "$GRAMME_CACERT" CONFIG SET ${lines.join(' ')}`;
+  const files = grown === null ? 'Add them to the gramme.conf of each earlier node' : 'The new files have them';
+  return `The cluster's files lacked lines of the durable profile: ${lines.join(', ')}.
+${files}. Before you start a new node, give them to the running cluster too:
+${commands([`. ${fileIn(written, 'ops.env')} && ${send}`])}`;
 }
 
 /**
  * @param size the number of nodes that have a folder now
  * @param grown the former single server, if its folder has got a further file
+ * @param lacking the lines of the durable profile that the model's file lacks
  */
-export function afterAdding(written: Written, { host, config, text }: Model, size: number, grown: Host | null): Report {
+export function afterAdding(
+  written: Written,
+  { host, config, text }: Model,
+  size: number,
+  grown: Host | null,
+  lacking: readonly string[],
+): Report {
   const again = (
     first: Host,
   ) => `Install the folder of ${first.name} again too, which needs no restart. It has a new file, without which that node
 would serve alone after the loss of its disk:\n${installCommands({ ...written, hosts: [first] })}`;
   const lacksBind = !written.isLocal && text.split('\n').some(bindsOwnAddress);
-  const lacksMinimum = config.get('appendfsync') === 'always' && config.isDefault('write-min-nodes');
-  const minimum = `The durable profile of a cluster also needs "write-min-nodes 2". When three nodes serve, add that line to
-each gramme.conf, and send CONFIG SET write-min-nodes 2 to one node.`;
   return {
     paragraphs: [
       `Wrote the files for ${namesOf(written)} to ${written.out}, with the settings in ${host.folder}/gramme.conf there.
@@ -137,15 +151,18 @@ If a new node replaces a dead one, follow docs/MEMBERS.md#replace-a-dead-node be
       size > MAX_NODES_WITH_LEAD
         ? NO_LEAD
         : 'Up to three nodes have a lead, which runs all commands. A fourth node ends the lead.',
+      ...(lacking.length > 0 ? [minimumsStep(written, lacking, grown)] : []),
       ...startSteps(written),
       ...(grown === null || written.isLocal ? [] : [again(grown)]),
       `A new node joins by itself, and fetches its share of the keys. Then add it to REDIS_HOSTS in app.env and
 proxy.env, and to Prometheus.
 ${commands([statusCommand(written)])}`,
-      ...(lacksMinimum ? [minimum] : []),
       expiryNote(written),
     ],
-    warnings: [...(size === 2 ? [TWO_NODES] : []), ...(lacksBind ? [NO_METRICS_BIND] : [])],
+    warnings: [
+      ...(size === 2 ? [twoNodes(config.get('appendfsync') === 'always')] : []),
+      ...(lacksBind ? [NO_METRICS_BIND] : []),
+    ],
   };
 }
 

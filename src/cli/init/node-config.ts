@@ -5,8 +5,8 @@
 import { createHash } from 'node:crypto';
 import * as path from 'node:path';
 import { formatAddress } from '../../base/address.ts';
-import { isPattern } from '../../base/glob.ts';
-import { quoteWord } from '../../config/config.ts';
+import { type Config, quoteWord } from '../../config/config.ts';
+import { literalPattern } from '../../platform/os/file-patterns.ts';
 import { type KeyGroups, splitGroups } from '../../ring/key-groups.ts';
 import type { Host } from './hosts.ts';
 
@@ -65,23 +65,36 @@ const INCLUDE_HEADING = '# gramme init --add writes this file when the cluster g
 const GROWN_HEADING =
   '# The cluster has grown to these nodes. It takes all of them to found another, so an empty node waits for this one.';
 
-/** Returns the lines by which a node finds a cluster that has grown to these bus addresses. */
-export function grownText(seeds: readonly string[]): string {
-  return `${GROWN_HEADING}\ncluster-seeds ${seeds.join(' ')}\ncluster-founders ${seeds.length}\n`;
+/** The lines of the durable profile that concern several nodes. They ask for no more nodes than there are members. */
+const MINIMUMS = ['write-min-nodes 2', 'read-min-nodes 2'];
+
+/** Returns the lines of the durable profile that a durable node's configuration does not set to any value. */
+export function lackingMinimums(config: Config): string[] {
+  return config.get('appendfsync') === 'always' ? MINIMUMS.filter((line) => !config.isGiven(line.split(' ')[0])) : [];
+}
+
+/**
+ * Returns the lines of a node whose cluster has grown.
+ * @param seeds the bus addresses of all nodes, including the new ones
+ * @param minimums the result of `lackingMinimums`
+ */
+export function grownText(seeds: readonly string[], minimums: readonly string[]): string {
+  const founding = [GROWN_HEADING, `cluster-seeds ${seeds.join(' ')}`, `cluster-founders ${seeds.length}`];
+  return `${[...founding, ...minimums].join('\n')}\n`;
 }
 
 function foundingBlock({ length }: readonly Host[], localFolder: string | null): string {
   if (length > 1) return `${MAJORITY_HEADING}\ncluster-founders ${Math.floor(length / 2) + 1}`;
-  const literal = (name: string) => (isPattern(name) ? name.replace(/[*?[\]\\]/g, '\\$&') : name);
-  const folder = (localFolder ?? INSTALLED_FOLDER).split('/').map(literal).join('/');
+  const folder = literalPattern(localFolder ?? INSTALLED_FOLDER);
   return `${INCLUDE_HEADING}
 include ${quoteWord(`${folder}/${GROWN_PATTERN}`)}`;
 }
 
-function profileBlock({ hosts, isDurable }: Choices): string {
+function profileBlock({ isDurable }: Choices): string {
   if (!isDurable) return '# The cache profile: a write is on disk within a second of its reply.\nappendfsync everysec';
-  if (hosts.length === 1) return '# The durable profile: a write is on disk before its reply.\nappendfsync always';
-  return '# The durable profile: two nodes have a write on disk before its reply.\nappendfsync always\nwrite-min-nodes 2';
+  return `# The durable profile: a write is on disk before its reply. With several members, each write and read needs two.
+appendfsync always
+${MINIMUMS.join('\n')}`;
 }
 
 function sharedBlocks(choices: Choices, secrets: Secrets, localFolder: string | null): string[] {
@@ -107,11 +120,7 @@ user app on #${hash(secrets.app)} ~* &* +@all -@admin +client|list +role -flusha
     `# Every node also acts as a Sentinel. With up to three nodes, one of them runs all commands and is the master.
 sentinel-master-name ${MASTER_NAME}
 sentinel-port ${PORTS.sentinel}
-sentinel-tls yes
-cluster-coordinators one`,
-    `# No client repeats a write whose error has this code, and scores are printed as by Redis 8.
-in-doubt-code INDOUBT
-shortest-doubles yes`,
+sentinel-tls yes`,
     `# Probes and Prometheus. This port has no password, so it is closed to other machines until you set metrics-bind.
 metrics-port ${PORTS.metrics}`,
     profileBlock(choices),
@@ -134,9 +143,9 @@ export function configFor(host: Host, localFolder: string | null, choices: Choic
 /**
  * Returns the file of a further node. Both that file and `model`, the file of another node, have a character for each
  * byte.
- * @param seeds the bus addresses of all nodes, including the new ones
+ * @param growth the result of `grownText`
  */
-export function configLike(model: string, host: Host, localFolder: string | null, seeds: readonly string[]): string {
+export function configLike(model: string, host: Host, localFolder: string | null, growth: string): string {
   const directiveOf = (line: string) => /^[ \t]*([\w-]*)/.exec(line)![1].toLowerCase();
   const own = ownLines(host, localFolder);
   const replaced = new Set([...own.map(directiveOf), 'cluster-seeds', 'cluster-founders']);
@@ -148,7 +157,5 @@ export function configLike(model: string, host: Host, localFolder: string | null
     !bindsOwnAddress(line) &&
     !(directiveOf(line) === 'include' && line.includes(GROWN_PATTERN));
   const head = [OWN_HEADING, ...own].map((line) => Buffer.from(line).latin1Slice());
-  return [...head, ...model.split(/\r?\n/).filter(isShared), '', grownText(seeds)]
-    .join('\n')
-    .replace(/\n{3,}/g, '\n\n');
+  return [...head, ...model.split(/\r?\n/).filter(isShared), '', growth].join('\n').replace(/\n{3,}/g, '\n\n');
 }

@@ -1,4 +1,4 @@
-/** Keeps a backup from other users, because it holds all data, the hashes of passwords and the key of contexts. */
+/** Keeps data, backups and logs from other users, because they hold keys, hashes of passwords and the key of contexts. */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 
@@ -12,6 +12,11 @@ export const PRIVATE_FILE_MODE = 0o600;
 export async function makePrivateDirectory(directory: string): Promise<void> {
   await fs.promises.mkdir(path.dirname(directory), { recursive: true });
   await fs.promises.mkdir(directory, { recursive: true, mode: 0o700 });
+}
+
+/** Creates an empty private file, unless the file exists. That one is not opened, since closing it would end its locks. */
+export function makePrivateFile(file: string): void {
+  if (!fs.existsSync(file)) fs.writeFileSync(file, '', { flag: 'a', mode: PRIVATE_FILE_MODE });
 }
 
 /** Throws if the user may not read the directory. Without this check, the files in it would seem to be missing. */

@@ -2,6 +2,12 @@
 import * as fs from 'node:fs';
 import { globMatch, isPattern } from '../../base/glob.ts';
 
+/** Returns the pattern that matches exactly this path. */
+export function literalPattern(file: string): string {
+  const literal = (name: string) => (isPattern(name) ? name.replace(/[*?[\]\\]/g, '\\$&') : name);
+  return file.split('/').map(literal).join('/');
+}
+
 /** The files that an `include` names, in order. A pattern is expanded as a shell would, and may match nothing. */
 export function filesOf(pattern: string): string[] {
   if (!isPattern(pattern)) return [pattern];

@@ -5,6 +5,7 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import type { HistoryFile } from '../../ports/history-file.ts';
+import { PRIVATE_FILE_MODE } from './backup-permissions.ts';
 
 const FILE = 'events.log';
 /** The largest file that is read. It is several times the size of a full list of events. */
@@ -21,7 +22,7 @@ export function historyFile(directory: string): HistoryFile {
       return size === 0 ? '' : fs.promises.readFile(file, 'latin1');
     },
     async write(text) {
-      await fs.promises.writeFile(beside, text, { encoding: 'latin1', flush: true });
+      await fs.promises.writeFile(beside, text, { encoding: 'latin1', flush: true, mode: PRIVATE_FILE_MODE });
       await fs.promises.rename(beside, file);
     },
   };

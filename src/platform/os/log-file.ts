@@ -10,6 +10,7 @@
  */
 import * as fs from 'node:fs';
 import { GrammeError } from '../../base/errors.ts';
+import { PRIVATE_FILE_MODE } from './backup-permissions.ts';
 
 const STDOUT = 1;
 const STDERR = 2;
@@ -53,7 +54,7 @@ export class LogFile {
   }
 
   private open(): number {
-    const fd = fs.openSync(this.path, 'a');
+    const fd = fs.openSync(this.path, 'a', PRIVATE_FILE_MODE);
     const found = fs.fstatSync(fd);
     this.file = found.isFile() ? found : null;
     return fd;

@@ -4,6 +4,7 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { PRIVATE_FILE_MODE } from './backup-permissions.ts';
 
 let written = 0;
 
@@ -12,7 +13,7 @@ export async function replaceFile(
   file: string,
   text: string,
   encoding: BufferEncoding = 'utf8',
-  mode?: number,
+  mode = PRIVATE_FILE_MODE,
 ): Promise<void> {
   const beside = `${file}.${process.pid}.${written++}.tmp`;
   const old = await fs.promises.stat(file).catch(() => null);

@@ -1,9 +1,6 @@
 // @isolation shared @quick
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { test } from 'node:test';
 import { startCommand } from './start-command.ts';
 
@@ -19,16 +16,4 @@ test('a shell gives the server the same arguments again, and secrets only from i
     run({ YOUR_REQUIREPASS: 'p w', YOUR_CLUSTER_SECRET: 's', YOUR_USER: 'u on' }),
     `${plain.join('|')}|--requirepass|p w|--cluster-secret|s|--user|u|on|--port|1|`,
   );
-});
-
-test('the command for a node of `gramme local` reads the secret from the directory of the cluster', (t) => {
-  const cluster = mkdtempSync(join(tmpdir(), "it's local "));
-  t.after(() => rmSync(cluster, { recursive: true }));
-  writeFileSync(join(cluster, 'secret'), 'hidden');
-  const commandFor = (secret: string) =>
-    startCommand('/', 'show', ['--cluster-secret', secret, '--dir', join(cluster, 'node-1')]);
-  assert.doesNotMatch(commandFor('hidden'), /hidden/);
-  const shell = spawnSync('/bin/sh', ['-c', `show() { printf %s "$2"; }; ${commandFor('hidden')}`]);
-  assert.equal(String(shell.stdout), 'hidden');
-  assert.match(commandFor('another'), /YOUR_CLUSTER_SECRET/);
 });

@@ -25,6 +25,7 @@ import type {
   SyncPolicy,
 } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
+import { makePrivateDirectory } from '../os/backup-permissions.ts';
 import { type BackupSource, clearBackups, expectFinished, SqliteBackup } from './backup.ts';
 import { MAKE_NUMBERS } from './digits.ts';
 import { DiskRoom, isShortOf, sizeOf } from './disk-room.ts';
@@ -147,7 +148,7 @@ export class SqliteEngine extends RowReader implements Engine {
   async open(): Promise<void> {
     const { directory } = this.options;
     try {
-      fs.mkdirSync(directory, { recursive: true });
+      await makePrivateDirectory(directory);
       fs.accessSync(directory, fs.constants.W_OK);
     } catch (error) {
       throw new GrammeError('DATA_DIR', `can't use the data directory ${directory}: ${(error as Error).message}`);

@@ -9,6 +9,7 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { JOURNAL_FILE_BYTES } from '../../base/limits.ts';
+import { PRIVATE_FILE_MODE } from '../os/backup-permissions.ts';
 import { nullIfMissing } from '../os/loss-file.ts';
 import { syncDirectory } from '../os/replace-file.ts';
 
@@ -137,7 +138,7 @@ export class LongBatches {
   }
 
   private async create(seq: number): Promise<LongFile> {
-    const handle = await fs.promises.open(`${this.journal}-${seq}`, 'w+');
+    const handle = await fs.promises.open(`${this.journal}-${seq}`, 'w+', PRIVATE_FILE_MODE);
     const file = { first: seq, last: seq, bytes: 0, unsynced: false, doubted: false, handle };
     this.files.push(file);
     this.isNew = true;

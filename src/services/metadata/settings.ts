@@ -9,6 +9,7 @@
  * Invariants:
  * - A change has a higher timestamp than the entry that it replaces, even if the clock is behind.
  * - A node that joins a cluster gives up its own values: they get timestamp 0, which replaces nothing.
+ * - Joining never removes this node's password (`kept-users.ts`).
  * - Removing the default user's line from a file never removes the cluster's password.
  */
 import { createHash } from 'node:crypto';
@@ -22,6 +23,7 @@ import type { Log } from '../../ports/log.ts';
 import type { Users } from '../../session/users.ts';
 import type { Store } from '../../store/store.ts';
 import type { History } from '../stats/history.ts';
+import { KeptUsers } from './kept-users.ts';
 import { ReplicatedMap } from './replicated-map.ts';
 import {
   changeOf,
@@ -48,6 +50,8 @@ const META_KEY = 'settings';
 const OVERRULED = "the cluster's settings override the values in this node's configuration: see DYNAMO SETTINGS";
 const PASSWORD_KEPT =
   'this node has no password line any more, but the cluster keeps its password. To remove it, write: requirepass ""';
+const USERS_KEPT =
+  'the cluster needs no password where this node does, so this node keeps these users for itself. The other nodes serve the same keys without a password: give the cluster one';
 
 export interface SettingsDeps {
   config: Config;
@@ -113,6 +117,7 @@ export class Settings {
   /** The id of the cluster that these settings belong to. */
   private clusterId = '';
   private isJoining = false;
+  private readonly kept = new KeptUsers();
   private readonly deps: SettingsDeps;
 
   private constructor(deps: SettingsDeps) {
@@ -128,9 +133,11 @@ export class Settings {
       readFromBus: readSettings,
       merge: mergeSetting,
       apply: (name, entry) => {
-        if (!this.apply(name)) return;
-        this.logChange(name, entry);
-        if (this.isJoining) this.closeClientsOf(name);
+        if (this.apply(name)) {
+          this.logChange(name, entry);
+          if (this.isJoining) this.closeClientsOf(name);
+        }
+        this.releaseKeptUsers();
       },
       demote: ({ value, by }) => ({ value, by, timestamp: INITIAL_TIMESTAMP }),
       tombstoneHorizon: () => {
@@ -218,9 +225,10 @@ export class Settings {
       }
       const isLineUnchanged = lines.get(name) === previousLines.get(name);
       const isAlreadySet = entry?.value === value && entry.timestamp > INITIAL_TIMESTAMP;
-      if (isLineUnchanged || isAlreadySet) continue;
       // One start without the usual configuration file must not remove the password from all nodes.
       const hasLostPassword = name === DEFAULT_USER_SETTING && !lines.has(name);
+      if (!isLineUnchanged && !hasLostPassword) this.kept.release(name);
+      if (isLineUnchanged || isAlreadySet) continue;
       if (hasLostPassword) this.deps.log.warn({}, PASSWORD_KEPT);
       else this.put(name, this.changeOf(name, value, by));
     }
@@ -241,6 +249,7 @@ export class Settings {
     const entries = readEntries(reader);
     const lines: Lines = new Map(Array.from({ length: reader.varint() }, () => [reader.str(), reader.str()]));
     this.map.reset(readHistories(reader, entries));
+    this.kept.read(reader);
     return lines;
   }
 
@@ -251,7 +260,9 @@ export class Settings {
     writeEntries(writer, entries);
     writer.varint(lines.size);
     for (const text of [...lines].flat()) writer.str(text);
-    writeHistories(writer, entries);
+    const keepsUsers = this.kept.names.length > 0;
+    writeHistories(writer, entries, !keepsUsers);
+    if (keepsUsers) this.kept.write(writer);
   }
 
   /**
@@ -272,6 +283,7 @@ export class Settings {
     this.clusterId = clusterId;
     this.isJoining = true;
     this.map.demote();
+    this.kept.remember(this.all);
     assert(
       [...this.all.values()].every(({ timestamp }) => timestamp === INITIAL_TIMESTAMP),
       'a node that joins a cluster has no setting that could replace one of that cluster',
@@ -290,8 +302,10 @@ export class Settings {
       const change = this.changeOf(name, this.valueInUse(name), `${by}, at ${this.nodeLabel}`);
       const entry = isDirective(name) ? change : withHistory(change, this.previousUser(name, change, by), words);
       this.put(name, entry);
+      this.kept.release(name);
       changes.set(name, entry);
     }
+    this.releaseKeptUsers();
     return changes;
   }
 
@@ -346,18 +360,26 @@ export class Settings {
     if (user !== null) this.deps.users.closeClientsOf(user);
   }
 
+  /** Applies the cluster's entries of the users that this node no longer needs to keep. */
+  private releaseKeptUsers(): void {
+    if (!this.isJoining) for (const name of this.kept.releaseUnneeded(this.all)) this.apply(name);
+  }
+
   /** Applies all settings. Logs and returns the names of those that have overruled this node's own values. */
   private applyAndWarn(): string[] {
-    const names = new Set([...this.all.keys(), ...this.valuesInUse().keys()]);
+    const names = new Set([...this.all.keys(), ...this.valuesInUse().keys(), ...this.kept.names]);
     const overruled = [...names].filter((name) => this.apply(name));
     if (overruled.length > 0) this.deps.log.warn({ settings: overruled }, OVERRULED);
+    this.releaseKeptUsers();
+    const kept = this.isJoining ? [] : this.kept.names;
+    if (kept.length > 0) this.deps.log.warn({ settings: kept }, USERS_KEPT);
     return overruled;
   }
 
   /** Applies one setting, and returns true if it differed from the value in effect. */
   private apply(name: string): boolean {
     const user = userOfSetting(name);
-    const value = this.all.get(name)?.value ?? null;
+    const value = this.kept.valueHere(name, this.all);
     return user === null ? this.applyDirective(name, value) : this.applyUser(user, value);
   }
 

@@ -186,12 +186,12 @@ function readRegister(r: ByteReader): Register {
 }
 
 /**
- * Writes the users' histories, or nothing if there are none. They must come last in a message or file, because a
- * reader takes the end of the bytes to mean that there are none.
+ * Writes the users' histories. A reader takes the end of the bytes to mean that there are none.
+ * @param isLast true if nothing follows, so that an empty list can be left out
  */
-export function writeHistories(w: ByteWriter, entries: ReadonlyMap<string, UserEntry>): void {
+export function writeHistories(w: ByteWriter, entries: ReadonlyMap<string, UserEntry>, isLast = true): void {
   const histories = [...entries].flatMap(([name, { history }]) => (history === undefined ? [] : { name, ...history }));
-  if (histories.length === 0) return;
+  if (histories.length === 0 && isLast) return;
   writeList(w, histories, ({ name, epoch, rules, passwords, revoked }) => {
     w.str(name);
     w.u53(epoch);

@@ -1,0 +1,36 @@
+// @isolation shared @quick
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Config, parseArguments, parseConfigText, type Setting } from './config.ts';
+import { withImageVariables } from './image-variables.ts';
+
+const asArguments = ({ settings }: { settings: Setting[] }) => settings.map((one) => ({ ...one, isArgument: true }));
+
+function configOf(env: Record<string, string>, file = '', argv: string[] = []): Config {
+  const given = [...parseConfigText(file, () => []), ...asArguments(parseArguments(argv))];
+  return new Config(withImageVariables(given, { GRAMME_IMAGE: '1', ...env }, asArguments));
+}
+
+test('a variable gives a password only in the image, and only to a server that has none', () => {
+  const REDIS_PASSWORD = 'a "b" --c';
+  const both = { REDIS_PASSWORD, REDIS_ARGS: '--requirepass args' };
+  const cases: [Config, string][] = [
+    [configOf({ REDIS_PASSWORD }), REDIS_PASSWORD],
+    [configOf({ REDIS_PASSWORD: 'é' }), '\xc3\xa9'],
+    [configOf({ REDIS_PASSWORD }, '', ['--requirepass', '']), REDIS_PASSWORD],
+    [configOf(both), 'args'],
+    [configOf(both, 'requirepass file'), 'file'],
+    [configOf(both, '', ['--requirepass', 'command']), 'command'],
+    [configOf({ ...both, GRAMME_IMAGE: '' }), ''],
+  ];
+  for (const [config, password] of cases) assert.equal(config.get('requirepass'), password);
+  assert.equal(configOf({ GRAMME_CLUSTER_SECRET: 's \n' }).get('cluster-secret'), 's \n');
+  assert.equal(configOf({ REDIS_PASSWORD: '' }).isGiven('requirepass'), false);
+});
+
+test('REDIS_ARGS stands between the file and the command line, and counts once', () => {
+  const REDIS_ARGS = ' --timeout 2\n--port 2 --user bob on ';
+  const config = configOf({ REDIS_ARGS }, 'timeout 1\nport 1', ['--port', '3', '--user', 'bob', 'on']);
+  assert.deepEqual([config.num('timeout'), config.num('port'), config.users.length], [2, 3, 1]);
+  assert.throws(() => configOf({ REDIS_ARGS: '--timeout soon' }), /REDIS_ARGS: '--timeout' 'soon'/);
+});
