@@ -13,7 +13,7 @@ import { freshDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
 import { needs } from '../harness/programs.ts';
 import { atEnd, type Scope } from '../harness/scope.ts';
-import { sharedNodes } from '../harness/start.ts';
+import { sharedNodes, startNodes } from '../harness/start.ts';
 import { launchTool } from '../harness/tool.ts';
 import { runHere } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually, GiveUp, reasonOf } from '../harness/waiting.ts';
@@ -165,12 +165,21 @@ test('redis-cli -c, on every node', { skip: needs('redis-cli') }, async () => {
   }
 });
 
-longTest('redis-benchmark --cluster', { skip: needs('redis-benchmark') }, async () => {
-  const cluster = await three();
+longTest('redis-benchmark --cluster', { skip: needs('redis-benchmark') }, async (t) => {
+  const directives = { 'cluster-enabled': true, 'cluster-coordinators': 'each' };
+  const cluster = await startNodes(t, { count: NODES, directives });
   const args = ['--cluster', '-p', String(cluster.node(0).port), '-t', 'set,get', '-n', '3000', '-r', '500', '-q'];
   await assertNotForwarded(cluster, async () =>
     assert.match(await outputOf('redis-benchmark', ...args), /GET: .* requests per second/),
   );
+});
+
+longTest('gramme bench routes by the ring, although the map of other clients has one master', async (t) => {
+  const cluster = await startNodes(t, { count: NODES, directives: { 'cluster-coordinators': 'each' } });
+  await assertNotForwarded(cluster, async () => {
+    const { mode, errors } = await askTool(cluster.node(0).port, 'bench', '--seconds', '0.2', '--reads', '0');
+    assert.deepEqual([mode, errors], ['cluster', 0]);
+  });
 });
 
 test('gramme status shows the cluster', async () => {

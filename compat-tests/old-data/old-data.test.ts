@@ -11,7 +11,15 @@ import type { Scope } from '../harness/scope.ts';
 import { startNode } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
 import { type Answer, Client } from './answers.ts';
-import { directivesOf, RECORDINGS, type Recording, recordedAnswers, schemaOf, unpack } from './recordings.ts';
+import {
+  AS_RECORDED,
+  directivesOf,
+  RECORDINGS,
+  type Recording,
+  recordedAnswers,
+  schemaOf,
+  unpack,
+} from './recordings.ts';
 
 /** A start queries each partition of each database. The files of a single node suit any number of partitions. */
 const FEW_PARTITIONS = { 'cluster-partitions': effort(16, 1024) };
@@ -22,7 +30,8 @@ async function open(scope: Scope, recording: Recording, logfile: string): Promis
     const dir = temporaryDirectory(scope);
     unpack(recording, i, dir);
     assert.equal(schemaOf(dir), recording.schema);
-    return startNode(scope, { directives: { ...FEW_PARTITIONS, ...directives, engine: 'sqlite', dir, logfile } });
+    const own = { ...FEW_PARTITIONS, ...AS_RECORDED, ...directives };
+    return startNode(scope, { directives: { ...own, engine: 'sqlite', dir, logfile } });
   });
   const nodes = await Promise.all(starts);
   if (nodes.length > 1)

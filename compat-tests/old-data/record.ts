@@ -18,7 +18,7 @@ import { ManualScope, type Scope } from '../harness/scope.ts';
 import { launchNode } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
 import { allAnswers, Client } from './answers.ts';
-import { directivesOf, folderOf, RECORDINGS, type Recording, save, schemaOf } from './recordings.ts';
+import { AS_RECORDED, directivesOf, folderOf, RECORDINGS, type Recording, save, schemaOf } from './recordings.ts';
 import { type Round, writesOf } from './writes.ts';
 
 /**
@@ -70,7 +70,9 @@ async function record(scope: Scope, recording: Recording, server: string): Promi
   const nodes: ProcessNode[] = [];
   // With `appendfsync always`, a write is in the journal when it is acknowledged.
   for (const own of await directivesOf(scope, recording))
-    nodes.push(await launchNode(scope, { command: [server], directives: { ...own, appendfsync: 'always' } }));
+    nodes.push(
+      await launchNode(scope, { command: [server], directives: { ...own, ...AS_RECORDED, appendfsync: 'always' } }),
+    );
   const cluster = nodes.length > 1 ? new ProcessCluster(nodes, async () => {}, assert.fail) : null;
   await Promise.all(nodes.map((node) => node.ready()));
   await cluster?.settled();

@@ -104,3 +104,6 @@ export function recordedAnswers(recording: Recording): Answer[] {
 
 /** Returns `PRAGMA user_version` of a directory's `node.db`, from the file's header. */
 export const schemaOf = (directory: string) => fs.readFileSync(path.join(directory, 'node.db')).readUInt32BE(60);
+
+/** The recorded answers have scores with 17 digits. */
+export const AS_RECORDED: Directives = { 'shortest-doubles': false };

@@ -118,7 +118,7 @@ test('each size and profile has its directives, without a contradiction or a wea
     const { said, configOf } = await cluster(t, [...hosts, ...args]);
     const config = configOf(hosts[0]);
     assert.equal(names.map((name) => config.get(name)).join(' '), expected);
-    assert.equal(config.num('cluster-founders'), { 1: 1, 2: 2, 3: 2, 5: 3 }[size]);
+    assert.equal(config.num('cluster-founders'), { 1: 0, 2: 2, 3: 2, 5: 3 }[size]);
     assert.match(said, printed);
     assert.equal(said.includes('warning'), size === 2);
     const shape = { copies: Math.min(size, 3), hosts: size, isDefaultOpen: false, sites: [] };

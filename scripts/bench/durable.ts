@@ -17,7 +17,8 @@ const TURN_MS = 3000;
 const KEYS = 20_000;
 const VALUE = 'x'.repeat(100);
 const GROUP_PREFIX = 'group:';
-const DIRECTIVES = ['--appendfsync', 'always', '--write-min-nodes', '2', '--linearizable-keys', 'group', GROUP_PREFIX];
+const MINIMUMS = ['--write-min-nodes', '2', '--read-min-nodes', '2'];
+const DIRECTIVES = ['--appendfsync', 'always', ...MINIMUMS, '--linearizable-keys', 'group', GROUP_PREFIX];
 /** Waits without a timeout for the primary's disk and for that of one replica. */
 const WAITAOF = ['WAITAOF', '1', '1', '0'];
 

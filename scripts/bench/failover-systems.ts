@@ -63,9 +63,9 @@ export async function startGramme(scope: Scope): Promise<System> {
     mode: 'process',
     directives: {
       'sentinel-master-name': MASTER_NAME,
-      'cluster-coordinators': 'one',
       appendfsync: 'always',
       'write-min-nodes': 2,
+      'read-min-nodes': 2,
     },
     directivesAt: (port) => ({ 'sentinel-port': sentinelPortOf(port) }),
   });

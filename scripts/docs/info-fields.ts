@@ -177,7 +177,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       writes_replicated: 'Writes that this node sent to replicas.',
       writes_taken: 'Writes that this node received as a replica.',
       writes_degraded: 'Writes that fewer than W nodes acknowledged.',
-      writes_failed: 'Writes that got fewer copies than they must have, and so the error `NOREPLICAS_INDOUBT`.',
+      writes_failed: 'Writes that got fewer copies than they must have, and so the error `INDOUBT`.',
       writes_dropped: 'Writes that were given up because no replica had confirmed them.',
       writes_undone: 'Writes that were rolled back before the client got a reply.',
       reruns: 'Commands that were run again.',

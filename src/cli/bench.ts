@@ -4,6 +4,7 @@
  */
 import { setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net';
 import { Cluster, Redis } from 'ioredis';
+import { BENCH_NAME } from '../session/client-libraries.ts';
 import { FROZEN_MS } from './client/connection.ts';
 import { connectionOptions } from './client/dial-tls.ts';
 import {
@@ -45,7 +46,7 @@ export async function bench(options: BenchOptions): Promise<void> {
   // By default, Node allows ioredis only 250 ms for each address of a name except the last.
   setDefaultAutoSelectFamilyAttemptTimeout(CONNECT_MS);
   const redis = isCluster
-    ? new Cluster([node], { redisOptions: access, dnsLookup })
+    ? new Cluster([node], { redisOptions: { ...access, connectionName: BENCH_NAME }, dnsLookup })
     : new Redis({ ...node, ...access });
   redis.on('error', () => {});
   const value = 'x'.repeat(size);

@@ -262,7 +262,7 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'bf-expansion-factor': ['2', FILTER_DEFAULTS],
       'bf-initial-size': ['100', FILTER_DEFAULTS],
       'bind-source-addr': ['', 'the system chooses the address that connections to other nodes come from'],
-      'in-doubt-code': ['INDOUBT', 'clients always get the code INDOUBT, so remove this directive'],
+      'in-doubt-code': ['INDOUBT', 'clients always get that code for a write that may have run'],
       'socket-mark-id': ['0', 'sockets are not marked'],
       'tls-client-cert-file': ['', 'nodes show one another tls-cert-file'],
       'tls-client-key-file': ['', 'nodes show one another tls-cert-file'],

@@ -7,6 +7,9 @@
  */
 import type { Argv } from '../resp/argv.ts';
 
+/** The name of the connections of `gramme bench`. */
+export const BENCH_NAME = 'gramme-bench';
+
 export interface Traits {
   /** The end of one connection makes it drop the others at once, with their commands in flight. */
   endsOtherConnections?: true;
@@ -18,21 +21,25 @@ export interface Traits {
   ignoresDatabases?: true;
   /** It adds up the keys of all nodes that `CLUSTER` names. */
   probesTopology?: true;
+  /** It adds up nothing, and wants the slot map with each slot's coordinator whatever the directives are. */
+  routesByRing?: true;
 }
 
 interface Library extends Traits {
   /** The start of the library's name. */
   readonly name?: string;
   readonly version?: RegExp;
-  /** For a program: the start of the names that it gives with `CLIENT SETNAME`. */
-  readonly connectionName?: string;
+  /** For a program: the names that it gives with `CLIENT SETNAME`. */
+  readonly connectionName?: RegExp;
   /** For a library without a name: the first two words of its request for the master, and its only protocol. */
   readonly spelling?: { words: string; resp?: 2 };
 }
 
 /** The first row that matches applies. */
 const LIBRARIES: readonly Library[] = [
-  { connectionName: 'redisinsight', probesTopology: true },
+  { connectionName: /^redisinsight/, probesTopology: true },
+  // ioredis puts a prefix before the name of the connection that fetches the map.
+  { connectionName: new RegExp(`${BENCH_NAME}$`), routesByRing: true },
   { name: 'go-redis', endsOtherConnections: true },
   { name: 'predis', asksNextSentinelAfter: 'IDONTKNOW' },
   // StackExchange.Redis before 2.7.20
@@ -59,7 +66,7 @@ export function traitsOf(told: Told, command?: Argv): Traits {
   const { libName, libVersion, resp } = told;
   const words = libName === '' && command !== undefined ? `${command.str(0)} ${command.str(1)}` : null;
   const matches = ({ name, version, spelling, connectionName }: Library) => {
-    if (connectionName !== undefined) return told.name.startsWith(connectionName);
+    if (connectionName !== undefined) return connectionName.test(told.name);
     if (name === undefined) return spelling!.words === words && (spelling!.resp ?? resp) === resp;
     return libName.startsWith(name) && (version?.test(libVersion) ?? true);
   };

@@ -27,12 +27,12 @@ import {
   type SlotRange,
   slotRanges,
 } from '../../services/keyspace/slot-map.ts';
+import { traitsOf } from '../../session/client-libraries.ts';
 import { integerWithin } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { arrayOf, deferOk, type Reply, replyValue } from '../core/reply-values.ts';
-import { mustSeeOneServer } from './sentinel.ts';
 import { countKeysInSlot, getKeysInSlot, slotStats } from './slot-keys.ts';
 
 const DISABLED = new ReplyError('ERR This instance has cluster support disabled');
@@ -77,7 +77,8 @@ function unlessTurnedOff(spec: CommandSpec): CommandSpec {
   const handler = (c: CommandContext) => {
     const { config, roles } = c.server;
     const wouldSpread = usesMastersInTurn(config, c.client) && !roles?.followsMaster(c.client);
-    if (!config.bool('cluster-commands') || wouldSpread || mustSeeOneServer(c)) throw DISABLED;
+    const wouldAddUp = traitsOf(c.client).probesTopology && !clusterEnabled(c.server);
+    if (!config.bool('cluster-commands') || wouldSpread || wouldAddUp) throw DISABLED;
     spec.handler(c);
   };
   return { ...spec, handler };
@@ -108,7 +109,9 @@ function viewOf({ server, client }: Pick<CommandContext, 'server' | 'client'>, c
   const view = { server, cluster, asker: client.connection, onlyMaster: null };
   if (server.roles?.followsMaster(client)) return { ...view, ranges: mapOfCandidates(server, cluster) };
   const ranges = mapOf(server, cluster);
-  return { ...view, ranges, onlyMaster: hasOneMaster(server.config) ? (ranges[0]?.nodes[0] ?? null) : null };
+  if (!hasOneMaster(server.config)) return { ...view, ranges };
+  if (traitsOf(client).routesByRing) return { ...view, ranges: slotRanges(cluster) };
+  return { ...view, ranges, onlyMaster: ranges[0]?.nodes[0] ?? null };
 }
 
 /**

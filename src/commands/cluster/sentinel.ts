@@ -135,11 +135,6 @@ export function sentinelInfo(c: CommandContext): [string, string | number][] {
   ];
 }
 
-/** Returns true if the client would count each key once at every node. */
-export function mustSeeOneServer({ server, client }: CommandContext): boolean {
-  return traitsOf(client).probesTopology === true && !server.config.bool('cluster-enabled');
-}
-
 type Entry = Pick<CommandSpec, 'name' | 'arity' | 'summary' | 'handler'> & Partial<CommandSpec>;
 
 function sub(entry: Entry): CommandSpec {

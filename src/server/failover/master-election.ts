@@ -8,7 +8,7 @@
  *
  * - by the master itself, when it stops, leaves the cluster or can't write. It first holds back its clients' new
  *   commands and finishes the others, because clients drop and repeat their commands in flight when the answer changes;
- * - by the master in the same way, when `cluster-coordinators` is `one` and another node is the preferred one;
+ * - by the master in the same way, when the cluster has a lead and another node is the preferred one;
  * - by each node that reaches a majority, when the master is lost or expelled, or should resign and fails to. They all
  *   choose the same successor;
  * - by the last living node, with an epoch that loses against the choice of any majority.
@@ -143,8 +143,7 @@ export class MasterElection implements Election {
    */
   private get preferred(): string | null {
     const id = this.server.preferredNode?.id ?? null;
-    if (id === null || this.server.config.get('cluster-coordinators') !== 'one') return null;
-    return id === leadOf(this.cluster) && this.isFit(id) ? id : null;
+    return id !== null && id === leadOf(this.cluster) && this.isFit(id) ? id : null;
   }
 
   private get fitSuccessor(): string | null {

@@ -6,7 +6,7 @@
 import type { Cluster } from '../../cluster/cluster.ts';
 import { slotOf } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
-import { masterRanges, type SlotRange, slotRanges } from '../../services/keyspace/slot-map.ts';
+import { clientRanges, type SlotRange } from '../../services/keyspace/slot-map.ts';
 
 const masterIn = (map: readonly SlotRange[], slot: number) =>
   map.find((r) => r.start <= slot && slot <= r.end)?.nodes[0];
@@ -15,10 +15,10 @@ export class ShardSubscriptions {
   private map: readonly SlotRange[] = [];
 
   /** Compares the map with that of the previous call. */
-  check({ config, allKeys, channels }: Server, cluster: Cluster): void {
+  check({ config, channels }: Server, cluster: Cluster): void {
     const before = this.map;
     if (!config.bool('cluster-shard-unsubscribe') || cluster.ring.layout === null) this.map = [];
-    else this.map = allKeys.scanOwners === null ? slotRanges(cluster) : masterRanges(cluster);
+    else this.map = clientRanges(cluster, config);
     if (this.map === before || this.map.length === 0) return;
     const isLost = (slot: number) =>
       masterIn(before, slot) === cluster.self && masterIn(this.map, slot) !== cluster.self;

@@ -37,7 +37,8 @@ for (const [name, settings] of cases<[string, string[][]]>(
           for (const { heard } of listeners) assert.deepEqual(heard, [switchMessage(node, named)]);
         }
         assert.equal(await state(), 'fail');
-        assert.deepEqual(await scene.hostsInMap(node), others.map(({ host }) => host).sort());
+        const [master, ...more] = await scene.hostsInMap(node);
+        assert.deepEqual([others.some(({ host }) => host === master), more], [true, []]);
         assert.equal(scene.probe(node, '/ready'), null);
         assert.match(scene.probe(node, '/writable')!, /too few of its peers/);
         assert.equal(scene.probe(named, '/writable'), null);

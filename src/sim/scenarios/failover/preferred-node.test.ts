@@ -1,12 +1,12 @@
 // @isolation simulated
-/** The preferred node follows the lead after a delay, and under `cluster-coordinators one` the master follows it. */
+/** The preferred node follows the lead after a delay, and the master follows it. */
 import assert from 'node:assert/strict';
 import type { Reply } from '../../../cli/client/connection.ts';
 import { pairs } from '../../../cli/client/node-options.ts';
 import { askNode, statusOf } from '../../../cli/cluster/status.ts';
 import { ABSENCE_MS, CALM_MS, type ClusterView, PreferredNode } from '../../../services/failover/preferred-node.ts';
 import type { Machine } from '../../cluster.ts';
-import { cases, longTest, scaledTest, test } from '../../effort.ts';
+import { cases, scaledTest, test } from '../../effort.ts';
 import { SentinelScene, switchMessage } from '../../scenes/sentinel-scene.ts';
 
 test('a returning lead waits for 10, 20 and 40 s, and for 10 s again after a calm time', () => {
@@ -49,7 +49,7 @@ const preferredAt = (s: SentinelScene, at: Machine) =>
 
 for (const fault of cases<'stop' | 'kill' | 'isolate'>(['stop'], ['kill', 'isolate']))
   scaledTest(`after a ${fault} of the lead the master is the next coordinator, and then the lead again`, () => {
-    const s = new SentinelScene(3, [['cluster-coordinators', 'one']]);
+    const s = new SentinelScene(3, [['cluster-coordinators', 'auto']]);
     return s.play(async () => {
       await s.time.sleep(12_000);
       const { master: lead, others, listeners } = await s.begin();
@@ -73,22 +73,3 @@ for (const fault of cases<'stop' | 'kill' | 'isolate'>(['stop'], ['kill', 'isola
       assert.deepEqual([status.singleCoordinator, status.sentinelMaster], [lead.address, lead.address]);
     });
   });
-
-longTest('under auto the master stays where it is, although another node is preferred', () => {
-  const s = new SentinelScene(3, [['cluster-coordinators', 'auto']]);
-  return s.play(async () => {
-    await s.begin();
-    const wantLead = () => {
-      for (const { server } of s.machines) server!.routing!.cluster.singleCoordinator.onLeads();
-      return s.time.sleep(15_000);
-    };
-    await wantLead();
-    const lead = preferredAt(s, s.machines[0])!;
-    await s.stop(lead);
-    await s.heal();
-    const master = await s.agreed();
-    await wantLead();
-    assert.notEqual(master, lead);
-    assert.deepEqual([preferredAt(s, master), await s.agreed()], [lead, master]);
-  });
-});
