@@ -18,7 +18,7 @@ export const isUnknownCommand = (error: unknown): boolean => /unknown command/i.
 
 /** Returns true for the errors of a server that can't serve at the moment. Some of them leave a write in doubt. */
 export const isTemporary = (error: unknown): boolean =>
-  /^(BUSY |LOADING|MASTERDOWN|TRYAGAIN|CLUSTERDOWN|NOREPLICAS)/.test((error as Error).message);
+  /^(BUSY |LOADING|MASTERDOWN|TRYAGAIN|CLUSTERDOWN|NOREPLICAS|INDOUBT)/.test((error as Error).message);
 
 /** Converts the buffers of a reply into strings with one character per byte. */
 export function latin1(reply: Reply | Buffer): Reply {

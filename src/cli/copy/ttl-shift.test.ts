@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext } from 'node:test';
 import { startNode } from '../../../compat-tests/harness/start.ts';
+import { forClients } from '../../base/error-codes.ts';
 import { MAY_HAVE_RUN, NO_COORDINATOR, STARVED } from '../../base/errors.ts';
 import { test } from '../../sim/effort.ts';
 import { ToolConnection, type Words } from '../client/connection.ts';
@@ -16,7 +17,7 @@ const FAULTS = {
   SELECT: STARVED.message,
   SCAN: STARVED.message,
   PEXPIRETIME: STARVED.message,
-  EVALSHA: MAY_HAVE_RUN.message,
+  EVALSHA: forClients(MAY_HAVE_RUN.message),
 };
 
 /** Shifts the deadline of a key in two databases, and fails the first `command` of `moveBack` with `message`. */
@@ -33,7 +34,7 @@ async function prepare(t: TestContext, command: string, message: string) {
   let failures = 0;
   const call = async (...args: Words[]) => {
     const reply = await server.call(...args);
-    if (args[0] === command && failures++ === 0) throw new Error(message);
+    if (args.flat()[0] === command && failures++ === 0) throw new Error(message);
     return reply;
   };
   const moveBack = () => shift.moveBack({ call }, () => true, { answered: Promise.resolve() });

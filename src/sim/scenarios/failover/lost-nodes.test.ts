@@ -37,8 +37,7 @@ for (const [name, settings] of cases<[string, string[][]]>(
           for (const { heard } of listeners) assert.deepEqual(heard, [switchMessage(node, named)]);
         }
         assert.equal(await state(), 'fail');
-        const [master, ...more] = await scene.hostsInMap(node);
-        assert.deepEqual([others.some(({ host }) => host === master), more], [true, []]);
+        assert.deepEqual(await scene.hostsInMap(node), others.map(({ host }) => host).sort());
         assert.equal(scene.probe(node, '/ready'), null);
         assert.match(scene.probe(node, '/writable')!, /too few of its peers/);
         assert.equal(scene.probe(named, '/writable'), null);

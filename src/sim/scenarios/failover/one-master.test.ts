@@ -1,9 +1,10 @@
 // @isolation simulated
 /** By default the slot map names one master, so that a cluster client which adds up its masters counts right. */
 import assert from 'node:assert/strict';
+import { CUT_OFF_MS } from '../../../services/failover/referral.ts';
 import type { Machine } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
-import { FailoverScene } from '../../scenes/failover-scene.ts';
+import { DURABLE, FailoverScene } from '../../scenes/failover-scene.ts';
 
 type Range = [first: number, last: number, ...nodes: [host: string][]];
 
@@ -44,6 +45,18 @@ for (const [nodes, coordinators] of [
       });
     },
   );
+
+longTest('a node that is cut off names one master beyond the cut', () => {
+  const s = new FailoverScene(3, DURABLE);
+  return s.play(async () => {
+    const [node] = s.machines;
+    s.isolate(node);
+    await s.time.sleep(2 * CUT_OFF_MS);
+    const masters = await mastersAt(s, node);
+    assert.deepEqual([masters.length, masters.includes(node.host)], [1, false]);
+    await s.heal();
+  });
+});
 
 longTest('a client that adds up the master and its replicas counts each subscriber once', () => {
   const s = new FailoverScene(3);
