@@ -19,7 +19,7 @@ import type { Config } from './config/config.ts';
 import { replaceFile, syncDirectory } from './platform/os/replace-file.ts';
 import { hasStoreFiles } from './platform/sqlite/files.ts';
 import type { Log } from './ports/log.ts';
-import { recordLeftovers, watchLeftovers } from './redis-leftovers.ts';
+import { expectUnchangedLeftovers, recordLeftovers, watchLeftovers } from './redis-leftovers.ts';
 import { Argv } from './resp/argv.ts';
 import type { GrammeServer } from './server/server.ts';
 
@@ -55,7 +55,10 @@ export async function findRedisFiles(config: Config): Promise<RedisFiles | null>
   const marker = path.join(directory, UNFINISHED_MARKER);
   if (config.get('engine') === 'memory') return null;
   const isMarked = fs.existsSync(marker);
-  if (hasStoreFiles(directory) && !isMarked) return null;
+  if (hasStoreFiles(directory) && !isMarked) {
+    if (!hasPeers(config)) expectUnchangedLeftovers(directory, config);
+    return null;
+  }
   const left = redisFilesIn(directory, config);
   if (left !== null && !hasPeers(config)) await replaceFile(marker, namesIn(left).join('\n'));
   return left;

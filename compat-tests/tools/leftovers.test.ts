@@ -89,3 +89,29 @@ longTest('a takeover that leaves out an index serves, and does not say that the 
   assert.equal(await node.call('GET', 'k'), 'v');
   assert.match(node.log, /zones.* is left out[\s\S]*not everything could be taken over/);
 });
+
+const LATER = COMMANDS.replace('\nv', '\nw');
+
+for (const [top, files, changed, text] of [
+  ['dump.rdb', { 'dump.rdb': SNAPSHOT }, 'dump.rdb', SNAPSHOT.replace('v', 'w')],
+  ['logs', FOLDER, 'logs/1.aof', COMMANDS + LATER],
+  ['dump.rdb', { 'dump.rdb': SNAPSHOT }, 'appendonly.aof', LATER],
+] as const)
+  longTest(
+    `a server does not start after Redis has written ${changed}, but does in a copy of its directory`,
+    async (t) => {
+      const directory = directoryWith(top, files);
+      const start = () =>
+        startNode(t, { mode: 'process', directory, directives: { ...FEW_PARTITIONS, appenddirname: 'logs' } });
+      const touch = (name: string) => fs.utimesSync(join(directory, name), new Date(), new Date(Date.now() + 1000));
+      await (await start()).terminate();
+      for (const name of Object.keys(files)) touch(name);
+      await (await start()).terminate();
+      fs.writeFileSync(join(directory, changed), text, 'latin1');
+      touch(changed);
+      await assert.rejects(start(), /Redis has written .* since Gramme last ran/);
+      for (const name of fs.readdirSync(directory).filter((x) => x.includes('.db'))) fs.rmSync(join(directory, name));
+      if (changed === 'appendonly.aof') fs.rmSync(join(directory, top));
+      assert.equal(await (await start()).call('GET', 'k'), 'w');
+    },
+  );

@@ -124,6 +124,8 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       partitions_to_fetch: 'Moving partitions that this node has yet to fetch.',
       partitions_fetched: 'Partitions that this node has fetched as a new replica.',
       partitions_stray: 'Partitions of which this node holds keys without being a replica.',
+      partitions_owed:
+        'The same, but 0 if all those keys are copies that commands have leased, which no replica lacks.',
       single_coordinator: '1 while one node coordinates all keys (see `cluster-coordinators`).',
       takeover_percent:
         'Below 100 while the node [warms up](../CLUSTER.md#warming-nodes) and others coordinate some of its keys.',

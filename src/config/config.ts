@@ -25,6 +25,8 @@ export interface Setting {
   depth?: number;
   /** It comes from the command line, and so a start reads it after the configuration file. */
   isArgument?: boolean;
+  /** It is a secret from an environment variable, which counts only while no file has a value (`image-variables`). */
+  isVariable?: boolean;
 }
 
 /** The file that `aclfile` names. */
@@ -101,6 +103,8 @@ export class Config {
   saysAppendOnly: boolean | null = null;
 
   private readonly given = new Set<Directive>();
+  /** The values that variables have given. `CONFIG REWRITE` omits them, or the file would override their next values. */
+  private readonly ofVariables = new Map<Directive, string>();
   /** The names of the users that included files declare. */
   readonly includedUsers: ReadonlySet<string>;
   /** By every name of a directive, in the order in which `CONFIG GET *` prints them. */
@@ -180,6 +184,7 @@ export class Config {
       return;
     put(slot, directive.merge?.(slot.text, value, isRepeated) ?? value);
     this.given.add(directive);
+    if (setting.isVariable) this.ofVariables.set(directive, slot.text);
   }
 
   /** A program can give a directive only once, so there may be several pairs. */
@@ -364,6 +369,7 @@ export class Config {
   }
 
   private linesFor(directive: Directive): string[] {
+    if (this.ofVariables.get(directive) === this.get(directive.name)) return [];
     const lines = this.textFor(directive).map(bytesOf);
     const mustClear = addsUp(directive) && this.included.has(directive) && this.get(directive.name) !== '';
     return mustClear ? [`${directive.name} ""`, ...lines] : lines;

@@ -34,3 +34,21 @@ test('REDIS_ARGS stands between the file and the command line, and counts once',
   assert.deepEqual([config.num('timeout'), config.num('port'), config.users.length], [2, 3, 1]);
   assert.throws(() => configOf({ REDIS_ARGS: '--timeout soon' }), /REDIS_ARGS: '--timeout' 'soon'/);
 });
+
+test('a server does not start open if a variable that it does not read was meant to close it', () => {
+  const files = ['REDIS_PASSWORD_FILE', 'REDIS_ACLFILE', 'VALKEY_PASSWORD', 'VALKEY_PASSWORD_FILE', 'VALKEY_ACLFILE'];
+  for (const [name, value] of [...files.map((name) => [name, 'x']), ['REDIS_EXTRA_FLAGS', '--requirepass x']]) {
+    assert.throws(() => configOf({ [name]: value }), new RegExp(`${name} has no effect`));
+    assert.equal(configOf({ [name]: value, REDIS_PASSWORD: 'p' }).get('requirepass'), 'p');
+    assert.equal(configOf({ [name]: value }, 'user default off').users.length, 1);
+  }
+  assert.equal(configOf({ REDIS_EXTRA_FLAGS: '--timeout 1', VALKEY_PASSWORD: '' }).get('requirepass'), '');
+});
+
+test('CONFIG REWRITE keeps the secrets of variables out of the file', () => {
+  const variables = { REDIS_PASSWORD: 'old', GRAMME_CLUSTER_SECRET: 'old', REDIS_ARGS: '--requirepass old' };
+  for (const [name, value] of Object.entries(variables))
+    for (const file of ['port 1\n', 'requirepass ""\n'])
+      assert.doesNotMatch(configOf({ [name]: value }, file).rewrite(file), /old/);
+  assert.match(configOf({ REDIS_PASSWORD: 'old' }, 'requirepass own').rewrite('requirepass own'), /own/);
+});

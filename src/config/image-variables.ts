@@ -5,6 +5,7 @@
  *
  * They apply only where the image has set `GRAMME_IMAGE`, because elsewhere `REDIS_PASSWORD` is the login of a client.
  */
+import { GrammeError } from '../base/errors.ts';
 import { type Arguments, asBytes, parseArguments, type Setting } from './config.ts';
 
 type Environment = Readonly<Record<string, string | undefined>>;
@@ -13,6 +14,16 @@ type Environment = Readonly<Record<string, string | undefined>>;
 const SECRET_VARIABLES: Readonly<Record<string, string>> = {
   requirepass: 'REDIS_PASSWORD',
   'cluster-secret': 'GRAMME_CLUSTER_SECRET',
+};
+
+/** The other variables with which Bitnami's images close a server, each with a pattern for the values that do so. */
+const UNREAD_VARIABLES: Readonly<Record<string, RegExp>> = {
+  REDIS_PASSWORD_FILE: /./,
+  REDIS_ACLFILE: /./,
+  REDIS_EXTRA_FLAGS: /--(requirepass|aclfile|user)\b/i,
+  VALKEY_PASSWORD: /./,
+  VALKEY_PASSWORD_FILE: /./,
+  VALKEY_ACLFILE: /./,
 };
 
 /** Returns the command line in `REDIS_ARGS`. As in Redis Stack's image, blanks divide it, and quotes have no meaning. */
@@ -25,6 +36,16 @@ const hasValue = (settings: readonly Setting[], name: string) =>
   Boolean(settings.findLast((setting) => setting.name === name)?.values[0]);
 
 const areAlike = (a: Setting, b: Setting) => a.name === b.name && a.values.join(' ') === b.values.join(' ');
+
+/** Throws if the server would be open to everybody, although a variable was meant to close it. */
+function expectLogin(settings: readonly Setting[], env: Environment): void {
+  const unread = Object.keys(UNREAD_VARIABLES).find((name) => UNREAD_VARIABLES[name].test(env[name] ?? ''));
+  if (unread === undefined || ['requirepass', 'aclfile', 'user'].some((name) => hasValue(settings, name))) return;
+  throw new GrammeError(
+    'CONFIG',
+    `${unread} has no effect in this image, so the server would need no password: set REDIS_PASSWORD, requirepass or aclfile`,
+  );
+}
 
 /**
  * Returns the settings with those of the variables. `REDIS_ARGS` overrides the files, and the command line overrides
@@ -47,5 +68,7 @@ export function withImageVariables(
     if (hasValue(extra, name)) return extra.filter((one) => one.name === name);
     return env[variable] ? [{ name, values: [asBytes(name, env[variable])], where: variable }] : [];
   });
-  return [...ofFiles, ...others, ...ofCommand, ...secrets];
+  const all = [...ofFiles, ...others, ...ofCommand, ...secrets.map((one) => ({ ...one, isVariable: true }))];
+  expectLogin(all, env);
+  return all;
 }

@@ -68,8 +68,9 @@ export class Timestamping {
    */
   private async waitOutLease(): Promise<void> {
     const { time, timers } = this.deps;
-    const ms = Math.min(CLOCK_LEASE_MS, msOfHlc(this.clockLease) - time.now());
-    if (ms > 0) await new Promise<void>((resolve) => timers.after(ms, resolve));
+    const ms = msOfHlc(this.clockLease) - time.now();
+    // A lease that ends much later comes from a clock that was ahead, and no short wait would reach its end.
+    if (ms > 0 && ms <= 2 * CLOCK_LEASE_MS) await new Promise<void>((resolve) => timers.after(ms, resolve));
   }
 
   /** The lowest timestamp that is neither behind the node's time nor below any flush floor. */

@@ -52,13 +52,17 @@ function ofCertificates({ status, infos, settings }: StopFacts): StopReason[] {
   return status.nodes.filter((node) => node.member && hasExpired(node)).map(({ address }) => expiredAt(address));
 }
 
+/** Returns of how many partitions a node has keys to hand over. A node of 0.10.0 reports only its stray partitions. */
+export const owedPartitions = (info: Readonly<Record<string, string>>) =>
+  Number(info['partitions_owed'] ?? info['partitions_stray'] ?? 0);
+
 /** Returns the reasons why the node may not stop. The list is empty if it may. */
 export function reasonsNotToStop(facts: StopFacts): StopReason[] {
   const { id, status, infos } = facts;
   const self = status.nodes.find((node) => node.id === id)!;
   const info = infos.get(id) ?? {};
   const others = status.nodes.filter((node) => node.member && node !== self);
-  const strays = Number(info['partitions_stray'] ?? 0);
+  const strays = owedPartitions(info);
   const reasons = hintsAt(self, status.nodes).map(({ hints, to }) => forNow(`this node holds ${hints} for ${to}`));
   if (strays > 0) reasons.push(forNow(`this node has yet to hand over keys of ${counted(strays, 'partition')}`));
   if (status.groupChange?.isUnderWay) reasons.push(forNow('the list of groups is changing, which needs every member'));

@@ -165,12 +165,13 @@ async function membersOf(server: ToolConnection): Promise<Member[]> {
 }
 
 /**
- * Returns why a reading through this connection may have missed acknowledged writes. Returns null if it can't have, or
- * if the server is not Gramme.
+ * Returns why a reading through this connection may have missed acknowledged writes. Returns null if it can't have.
  */
 export async function whyPartial(server: ToolConnection, address: Address): Promise<string | null> {
   const status = async () => infoFields(String(await server.call('INFO', 'everything').catch(() => '')));
   const first = await status();
+  if (first['master_link_status'] === 'down')
+    return `${address.host}:${address.port} may not show all keys: it is a replica that has lost the link to its primary`;
   if (first['cluster_trouble'])
     return `${address.host}:${address.port} may not show all keys: ${first['cluster_trouble']}`;
   if (!(Number(first['members']) > 1)) return null;

@@ -25,13 +25,14 @@ import { makePrivateDirectory, PRIVATE_FILE_MODE } from '../../platform/os/backu
 import { replaceFile, syncDirectory } from '../../platform/os/replace-file.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, pairs, type Target } from '../client/node-options.ts';
+import { owedPartitions } from '../cluster/stop-reasons.ts';
 import { CLUSTER_LIST, type ClusterList, LIST_FORMAT, NODE_ID } from './backup-directory.ts';
 
 /** The timeout for a node's reply, and the pause between two polls of a step's progress, in ms. */
 const ANSWER_MS = 60_000;
 const POLL_MS = 50;
 /** How long the backup waits for nodes to hand over the keys that they hold for other nodes, in ms. */
-const HAND_OVER_MS = 3000;
+const HAND_OVER_MS = 10_000;
 
 export interface ClusterView {
   self: string;
@@ -91,7 +92,7 @@ class BackupSource {
   private async strays(): Promise<{ held: number; dropped: number }> {
     const info = infoFields(String(await this.node!.ask(ANSWER_MS, 'INFO', 'dynamo')));
     const count = (name: string) => Number(info[name] ?? 0);
-    return { held: count('hints_held') + count('partitions_stray'), dropped: count('strays_handed_over') };
+    return { held: count('hints_held') + owedPartitions(info), dropped: count('strays_handed_over') };
   }
 
   /**

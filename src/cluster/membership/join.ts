@@ -247,14 +247,16 @@ export class Join {
    * node that is being added would otherwise vouch for a seed that has lost its disk.
    */
   private get hasFounders(): boolean {
-    const { bus, seeds } = this.deps;
+    const { bus, seeds, ownAddress } = this.deps;
     const links = seeds.list.flatMap((seed) => seeds.addressesOf(seed)).flatMap((x) => bus.dialer.linkAt(x) ?? []);
     const nodes = new Set(links.map(({ nodeId }) => nodeId)).size + 1;
     if (this.options.founders > 0) return nodes >= this.options.founders;
     const reached = seeds.list.map((seed) => this.membership.addressBook.reachOf(seed));
-    // One name may stand for all nodes, so this node is its only seed only if no other address is behind that name.
-    if (nodes === 1) return reached.every((x) => x.isOwn && x.isComplete);
-    return 2 * reached.filter((x) => x.isOwn || x.isLinked).length > reached.length;
+    if (nodes > 1) return 2 * reached.filter((x) => x.isOwn || x.isLinked).length > reached.length;
+    // A name that stands for all nodes, as in Compose, has only this node's address while the others are down. So a node
+    // with a name of its own counts as its only seed under another name only if some other node has come to it.
+    const isShared = ownAddress.name !== '' && !seeds.list.every((seed) => ownAddress.isOwn(seed));
+    return reached.every((x) => x.isOwn && x.isComplete) && (!isShared || this.strangers.size > 0);
   }
 
   /** Returns one line for each unreachable seed, with the seed and the reason. */

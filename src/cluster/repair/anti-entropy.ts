@@ -115,6 +115,11 @@ export class AntiEntropy {
     return Math.max(this.strays.count, Number(this.deps.hasAnnouncedKeys()));
   }
 
+  /** The number of those partitions whose replicas may lack some of these keys. */
+  get owedPartitions(): number {
+    return this.strays.holdsOnlyLeasedCopies ? 0 : this.strayPartitions;
+  }
+
   /** Synchronizes one partition with a peer immediately. Resolves with true if no difference is left unrepaired. */
   async compareWith(peer: Peer, p: number): Promise<boolean> {
     if (!this.deps.trees.isReady(p)) return false;

@@ -71,6 +71,10 @@ export class StrayHandoff {
   private foreign = { epoch: -1, partitions: [] as number[] };
   /** True while `handAllOver` works on partitions of which one has more keys than a batch. */
   private hasLargePartition = false;
+  /** The `epoch` in which `handAllOver` last reached the replicas of all stray keys, or -1 if its last round did not. */
+  private completeEpoch = -1;
+  /** True if the present round of `handAllOver` has left a key behind that a replica may lack. */
+  private isIncomplete = false;
   private readonly deps: RepairDeps;
   private readonly keys: WritableKeyspace;
   private readonly task: Task;
@@ -99,6 +103,21 @@ export class StrayHandoff {
   /** The number of partitions of which this node holds keys without being one of their replicas. */
   get count(): number {
     return this.foreignPartitions().filter((p) => this.isStray(p) || this.isKept(p)).length;
+  }
+
+  /**
+   * True if the only stray keys are copies that this member has taken for leases. They are never all gone while commands
+   * span coordinators, and no replica waits for them: a write to one is replicated like any other.
+   */
+  get holdsOnlyLeasedCopies(): boolean {
+    const { ring, peers } = this.deps;
+    if (this.completeEpoch !== this.epoch || !ring.isMember(peers.self) || this.isPaused) return false;
+    return !this.foreignPartitions().some((p) => this.isKept(p));
+  }
+
+  /** Grows whenever the ring or a peer's health changes, after which this node may have stood in for a replica. */
+  private get epoch(): number {
+    return this.deps.ring.epoch + this.deps.peers.epoch;
   }
 
   /** Returns the partitions of which this node is no replica, and is not becoming one. */
@@ -148,14 +167,18 @@ export class StrayHandoff {
   async handAllOver(): Promise<void> {
     if (this.isPaused) return;
     const { groups } = this.keys;
+    const { epoch } = this;
     const list: Stray[] = [];
-    for (const p of this.foreignPartitions()) {
-      if (!this.isStray(p) || this.deps.ring.isMoving(p)) continue;
+    const strays = this.foreignPartitions().filter((p) => this.isStray(p));
+    for (const p of strays) {
+      if (this.deps.ring.isMoving(p)) continue;
       const homes = this.deps.ring.homes(p);
       const owners = homes.map((id) => this.deps.peers.byId.get(id)).filter((x): x is Peer => x?.isHealthy ?? false);
       if (homes.length === 0 || owners.length < homes.length) continue;
       list.push({ p, groups, homes, owners, sums: new Float64Array(TREE_BUCKETS), lacks: [] });
     }
+    this.isIncomplete =
+      list.length < strays.length || !this.foreignPartitions().every((p) => this.deps.trees.isReady(p));
     this.hasLargePartition = list.some(({ p }) => this.deps.trees.tree(p).count() > STRAY_KEYS.value);
     for (let i = 0; i < list.length; i += ASKED_PARTITIONS.value) {
       const some = list.slice(i, i + ASKED_PARTITIONS.cap(list.length - i));
@@ -163,6 +186,8 @@ export class StrayHandoff {
       while (some.length > 0) await Promise.all(some.splice(0, this.sideBySide(some)).map((s) => this.handOver(s)));
     }
     this.hasLargePartition = false;
+    const isComplete = !this.isIncomplete && list.every((s) => this.isCurrent(s) && !s.lacks.includes(null));
+    this.completeEpoch = isComplete ? epoch : -1;
   }
 
   /** True if this node, which is no member, has or awaits a copy of a key, even one that its Merkle trees lack. */
@@ -243,6 +268,7 @@ export class StrayHandoff {
     await Promise.all(s.owners.map((peer) => this.askKeys(peer, rest)));
     const sent = rest.map(async (x) => {
       if (await this.deps.stateTransfer.sendToAll(x.lacking, x.place, !breaks.dropsUnsynced)) this.dropIfSame(s, x);
+      else this.isIncomplete = true;
     });
     await Promise.all(sent);
   }

@@ -39,6 +39,7 @@ function clusterFields(server: Server): Fields {
     ['partitions_to_fetch', moving.filter((p) => ring.confirmingHomes(p).includes(nodeId)).length],
     ['partitions_fetched', repair.stats.transferred],
     ['partitions_stray', repair.strayPartitions],
+    ['partitions_owed', repair.owedPartitions],
     ['trees_ready', `${trees.readyCount}/${keys.partitions}`],
     ['indexes_rebuilding', Number(takeover.isHeld)],
     ['commands_local', routing.stats.local],

@@ -13,12 +13,13 @@
 
 import { emptyBitmap, hasBit, setBit } from '../../base/bitmaps.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { KEYS_INCOMPLETE, KEYS_MOVING, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
+import { KEYS_INCOMPLETE, KEYS_MOVING, NO_HOMES_TO_READ, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
 import { getOrAdd, minOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { lacksHomes } from '../../cluster/replication/routes.ts';
 import type { Config } from '../../config/config.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
@@ -215,9 +216,19 @@ export class AllKeys {
     );
   }
 
+  /** Throws if `read-min-nodes` refuses a read of one of the partitions, because its keys may be outdated here. */
+  private mustHaveHomes(portion: Portion | null): void {
+    const { ring, routes } = this.cluster!;
+    for (let p = 0; p < ring.partitions; p++) {
+      const route = routes.of(p);
+      if (lacksHomes(route, route.read) && (portion?.has(p) ?? true)) throw NO_HOMES_TO_READ;
+    }
+  }
+
   /** Runs one step on each node that is assigned partitions, and merges the results. */
   private async gather(walk: Walk, portion: Portion | null): Promise<TypedStep> {
     if (this.isAlone) return together([await this.local(walk)]);
+    this.mustHaveHomes(portion);
     if (portion?.division === null) return together([await this.local(walk, portion.has)]);
     const parts = await this.askShares(walk.cursor, portion, (peer, asked, timeoutMs) =>
       peer === null ? this.local(walk, (p) => hasBit(asked, p)) : this.ask(peer, walk, asked, timeoutMs),
@@ -425,6 +436,7 @@ export class AllKeys {
 
   /** Sums the counts of the assigned nodes. Resolves with null if a node has not counted by partition yet. */
   private async countShares(db: Database, portion: Portion | null): Promise<number | null> {
+    this.mustHaveHomes(portion);
     if (portion?.division === null) return this.countHere(db, portion.has);
     const counts = await this.askShares(0, portion, (peer, asked, timeoutMs) => {
       if (peer === null) return this.countHere(db, (p) => hasBit(asked, p));

@@ -1,8 +1,8 @@
 /**
  * The users that a node keeps for itself when it joins a cluster, because joining never removes a node's password.
  *
- * A node keeps a user that is closed here and needs no password in the cluster. If that is the default user, the node
- * also keeps the users that the cluster lacks, since its clients log in with those. Kept users never reach other nodes,
+ * A node keeps a user that the cluster leaves more open (`openness`). If that is the default user, the node also
+ * keeps the users that the cluster lacks, since its clients log in with those. Kept users never reach other nodes,
  * so joining locks out none of the cluster's clients either.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
@@ -18,8 +18,14 @@ import {
 /** The entries of the cluster's settings. */
 type Shared = ReadonlyMap<string, SettingEntry>;
 
-/** Returns true for the rules of a user that needs no password, in the order of `User.describe`. */
-const isOpen = (rules: string | null) => rules?.startsWith('on nopass ') === true;
+/**
+ * Ranks a user's rules, which are in the order of `User.describe`: 0 if the user is off or needs a password, 1 if it has
+ * some rights without a password, and 2 if it has all of them.
+ */
+function openness(rules: string | null): number {
+  if (!rules?.startsWith('on nopass ')) return 0;
+  return rules.endsWith(' ~* &* +@all') ? 2 : 1;
+}
 
 export class KeptUsers {
   private entries: SettingEntries = new Map();
@@ -43,7 +49,7 @@ export class KeptUsers {
     const own = this.entries.get(name);
     if (own === undefined) return false;
     const theirs = shared.get(name)?.value ?? null;
-    if (theirs !== null) return isOpen(theirs) && !isOpen(own.value);
+    if (theirs !== null) return openness(theirs) > openness(own.value);
     return name !== DEFAULT_USER_SETTING && this.isNeeded(DEFAULT_USER_SETTING, shared);
   }
 

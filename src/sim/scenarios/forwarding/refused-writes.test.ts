@@ -89,7 +89,7 @@ longTest('writes that fail after they have run or were forwarded are counted', a
     // No node has noticed the cuts yet, so the coordinator runs the writes and the other nodes forward them.
     const writes = keys.flatMap((key) => [0, 1, 5, 6].map((i) => writesOf(key)[i]));
     const replies = await Promise.all(s.machines.flatMap((at) => writes.map((commands) => s.send(at, commands))));
-    for (const reply of replies) assert.match(reply, /NOREPLICAS|TRYAGAIN|CLUSTERDOWN/);
+    for (const reply of replies) assert.match(reply, /NOREPLICAS|INDOUBT|TRYAGAIN|CLUSTERDOWN/);
     assert.ok(replies.some((reply) => reply.startsWith('INDOUBT')));
     assert.deepEqual(s.counts, [writes.length, writes.length, writes.length]);
   });

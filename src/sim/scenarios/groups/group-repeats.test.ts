@@ -258,7 +258,7 @@ longTest('commands wait for slow disks, but not for disks that hang', () =>
     assertCountsUp(await both());
     s.slowFsyncs(3 * STALLED_MS);
     const began = s.time.monotonic();
-    assert.match(String(await s.send(INCREMENT)), /^-(NOREPLICAS|TRYAGAIN)/);
+    assert.match(String(await s.send(INCREMENT)), /^-(NOREPLICAS|INDOUBT|TRYAGAIN)/);
     assert.ok(s.time.monotonic() - began < STALLED_MS + 2 * ANSWER_MS);
   }),
 );

@@ -46,13 +46,16 @@ longTest('nodes that are being added do not found a cluster with a seed that has
 longTest('two nodes of five wait for their cluster after the loss of their disks', () => loseDisks(5, 2, 0));
 
 /** Each case has the seeds as numbers of pods, the pods that start, further directives, and whether a cluster results. */
-const FOUNDINGS: [what: string, seeds: (number | 'all')[], started: number[], more: string[][], founds: boolean][] = [
+const FOUNDINGS: [what: string, seeds: (number | string)[], started: number[], more: string[][], founds: boolean][] = [
   ['a node whose only seed is itself', [0], [0], [], true],
   ['two of three seeds', [0, 1, 2], [1, 2], [], true],
   ['one of two seeds', [0, 1], [0], [], false],
   ['two of four seeds', [0, 1, 2, 3], [0, 1], [], false],
   ['a node that misses its only seed', [0], [1], [], false],
   ['one node behind a name for all', ['all'], [0], [], false],
+  ['one node behind a name for those that run', ['running'], [0], [], false],
+  ['two nodes behind a name for those that run', ['running'], [0, 1], [], true],
+  ['two nodes whose seed is a second name of one of them', ['alias'], [0, 1], [], true],
   ['two nodes behind a name for all', ['all'], [0, 1], [], true],
   ['the first seed with cluster-founders 1', [0, 1, 2], [0], [['cluster-founders', '1']], true],
   ['two seeds with cluster-founders 3', [0, 1, 2], [0, 1], [['cluster-founders', '3']], false],
@@ -64,6 +67,8 @@ for (const [what, seeds, started, more, founds] of FOUNDINGS)
     return world.play(async () => {
       const addresses = [0, 1, 2, 3].map(() => world.newAddress());
       world.cluster.network.names.set('live-all.live', addresses.slice(0, 3));
+      world.cluster.network.names.set('live-running.live', addresses.slice(0, started.length));
+      world.cluster.network.names.set('live-alias.live', addresses.slice(0, 1));
       const list = ['cluster-seeds', ...seeds.map((i) => `live-${i}.live:16379`)];
       const pods = started.map((i) => world.pod('live', i, list, ...more));
       for (const [k, pod] of pods.entries()) await world.start(pod, addresses[started[k]]);

@@ -87,6 +87,15 @@ longTest('a user with a password keeps it beside an open user of the same name',
   });
 });
 
+longTest('a default user with few rights keeps them, and its administrator', async () => {
+  const o = new Admin(2);
+  await o.cluster.play(async () => {
+    const joiner = await o.join([['user', 'default', 'on', 'nopass', '~public:*', '+@all'], USERS[1]]);
+    await o.expectLogin(joiner, 'AUTH app own');
+    assert.ok(await o.succeeds(joiner, 'GET public:k'));
+  });
+});
+
 longTest('a command or an edited line at the node itself removes its password', async () => {
   const o = new Admin(2);
   await o.cluster.play(async () => {
