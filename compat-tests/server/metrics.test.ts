@@ -249,7 +249,9 @@ longTest(
       ['gramme_peers_alive', 'gramme_peers_down', 'gramme_members'].map((name) => sample(page, name)),
       [1, 1, 3],
     );
-    assert.ok(sample(page, 'gramme_hints_held') > 0);
+    // The coordinator of a write keeps its hint, and the lead may be either node.
+    const pages = [page, await read(`${second.pages}/metrics`)];
+    assert.ok(pages.reduce((n, x) => n + sample(x, 'gramme_hints_held'), 0) >= 20);
 
     // a plan is shown at the node that made it, until it is committed
     await first.call('DYNAMO', 'PLAN', 'REMOVE', third.id);

@@ -10,6 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { ToolConnection, unlessSilent } from '../../src/cli/client/connection.ts';
 import { test } from '../../src/sim/effort.ts';
 import { freshDirectory } from '../harness/directories.ts';
+import { freePort } from '../harness/ports.ts';
 import { noRedis } from '../harness/releases.ts';
 import { startNode, startRedis } from '../harness/start.ts';
 import { fails, succeeds } from '../harness/tool-here.ts';
@@ -78,4 +79,12 @@ test('libraries that the user may not list are a failure, and the keys are copie
   const { code, output } = await tool.exited();
   assert.match(output, why);
   assert.equal(code, 1);
+});
+
+test('a replica that has lost its primary is no complete source', { skip: noRedis }, async (t) => {
+  const [source, target] = await Promise.all([startRedis(t), startNode(t)]);
+  await say(source, `SET k 1; REPLICAOF 127.0.0.1 ${await freePort()}`);
+  const why = /has lost the link to its primary/;
+  for (const way of [[], ['--scan']]) await fails(why, 'import', source.url, '--replace', ...way, ...target.at);
+  await fails(why, 'export', join(freshDirectory(), 'dump.rdb'), ...source.at);
 });

@@ -55,6 +55,11 @@ export class Pods {
     pod.directives = [['bind', '*'], ...(set === null ? [] : ofSet), ...directives];
   }
 
+  /** Lets the first seed found a cluster alone from its next start on, as it does under `cluster-founders 1`. */
+  allowFoundingAlone(pod: Pod): void {
+    pod.directives = [...pod.directives, ['cluster-founders', '1']];
+  }
+
   /** An address that nobody has had. */
   newAddress(): string {
     const n = this.addresses++;

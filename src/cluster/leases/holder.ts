@@ -91,13 +91,15 @@ export class LeaseHolder {
   private async load(request: LeaseRequest, places: readonly KeyPlace[]): Promise<void> {
     const { plan } = request;
     const { keys, keyCache } = this.deps.store;
-    const absent = places.filter(({ db, key, slot }) => !keys.isResident(db, key, slot));
-    request.isTooLarge = plan.onlyIfSmall === true && (await areTooLarge(this.deps.store, absent));
+    const isCold = ({ db, key, slot }: KeyPlace) => !keys.isKnown(db, key, slot);
+    request.isTooLarge = plan.onlyIfSmall === true && (await areTooLarge(this.deps.store, places.filter(isCold)));
     if (request.isTooLarge) return this.putBack(request);
     const check = plan.checkLoad?.(places.map(withoutLeaves));
     if (check) await check;
-    const cold = places.filter(({ db, key, slot }) => !keys.isKnown(db, key, slot));
+    const cold = places.filter(isCold);
     if (cold.length > 0) await keyCache.loadForUse(cold.map(withoutLeaves), true);
+    // A command such as EXISTS or DEL looks at no element of a collection.
+    if (plan.onlyIfSmall) return;
     const partial = places.filter((place) => keys.partialKeys.at(place) !== null && !isOversized(keys, place));
     if (partial.length > 0) await keyCache.loadForUse(partial, true);
   }

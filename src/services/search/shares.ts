@@ -41,6 +41,8 @@ export class Shares {
   /** Returns true if `share` matches this node's own view of its share, and this node is in sync with all of it. */
   mayAnswer(share: Buffer): boolean {
     const { ring, routes, readiness, groups, status } = this.cluster;
+    // A node that waits out its clock's lease after a crash has coordinated nothing yet, and must not hold up searches.
+    if (!this.store.timestamping.hasBegun) return share.every((byte) => byte === 0);
     if (status.isExpelled || this.store.loss.refusal !== null || !this.divide()?.get(null)?.equals(share)) return false;
     for (let p = 0; p < ring.partitions; p++)
       if (hasBit(share, p) && !(routes.of(p).isHome && readiness.isFullyInSync(p))) return false;

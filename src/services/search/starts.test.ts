@@ -1,6 +1,7 @@
 // @isolation simulated
 /** While a restarted node builds its index, the other replicas answer searches in its place. */
 import assert from 'node:assert/strict';
+import { CLOCK_LEASE_MS } from '../../base/limits.ts';
 import type { Machine, SimCluster } from '../../sim/cluster.ts';
 import { cases, longTest, scaledTest } from '../../sim/effort.ts';
 import { playSearch, SearchClient } from '../../sim/scenes/search-client.ts';
@@ -69,6 +70,14 @@ for (const { nodes, isLoaded, isKilled } of cases(SHAPES.slice(0, 1), SHAPES.sli
       else await cluster.stop(restarted);
       const finish = await startSlowly(cluster, restarted);
       assert.ok(await cluster.ready(READY_MS));
+      // After a crash, only the node's own clients wait for the end of its clock's lease.
+      await searchAt(cluster, machines.toSpliced(1, 1));
+      await time.waitFor(
+        'the end of the lease',
+        () => restarted.server!.store.timestamping.hasBegun,
+        CLOCK_LEASE_MS,
+        10,
+      );
       await searchAt(cluster, machines);
       // A node that is merely slow takes over after 20 s at the latest, but one that builds must not.
       if (isLoaded) await time.sleep(25_000);

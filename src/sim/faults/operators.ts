@@ -160,6 +160,7 @@ class Operator {
     const [first, ...others] = this.pods;
     for (const pod of this.pods) await this.stop(pod);
     first.disk.wipe();
+    world.allowFoundingAlone(first);
     await this.start(first);
     await world.ready(first);
     await this.haveAPast(first);

@@ -75,7 +75,8 @@ longTest('writes that an isolated node refuses are counted, and reads are not', 
     }
     for (const commands of writesOf('balance:k')) await s.assertCounted(lone, commands, /TRYAGAIN/, 1);
     await s.assertCounted(lone, [['FLUSHALL']], /TRYAGAIN/, 1);
-    await s.assertCounted(lone, [['GET', 'k']], /^NOREPLICAS/, 0);
+    for (const read of ['GET k', 'KEYS *', 'SCAN 0', 'RANDOMKEY', 'DBSIZE'])
+      await s.assertCounted(lone, [read.split(' ')], /^NOREPLICAS/, 0);
     await s.assertCounted(lone, [['EVAL_RO', "return redis.call('GET', KEYS[1])", '1', 'k']], /^NOREPLICAS/, 0);
   });
 });

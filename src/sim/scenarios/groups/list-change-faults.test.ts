@@ -21,6 +21,7 @@ longTest('a node that has begun alone on an empty volume joins a cluster whose l
     await world.whole(pods);
     for (const pod of pods) await world.stop(pod);
     first.disk.wipe();
+    world.allowFoundingAlone(first);
     await world.start(first);
     await world.ready(first);
     await world.write(first);

@@ -63,3 +63,25 @@ longTest('keys that are too many or too large to lease stay where they are, and 
     assert.equal(leasesGiven(), 0);
   });
 });
+
+longTest('a node owes nothing for the copies of leases, but does for the keys that it has taken as a fallback', () => {
+  const s = new GroupScene(4, { settings: [], partitions: 64 });
+  const repairs = () => s.machines.flatMap(({ server }) => server?.routing?.cluster.repair ?? []);
+  const [strays, owed] = [
+    () => sumOf(repairs(), (x) => x.strayPartitions),
+    () => sumOf(repairs(), (x) => x.owedPartitions),
+  ];
+  return s.play(async () => {
+    const keys = Array.from({ length: 40 }, (_, i) => `k${i}`);
+    for (const key of keys) await s.call(s.machines[0], 'SET', key, 1);
+    await s.time.sleep(3000);
+    await s.call(s.machines[0], 'MGET', ...keys);
+    await s.time.waitFor('a node has taken copies', () => strays() > 0, 1000, 5);
+    assert.equal(owed(), 0);
+    await s.stop(s.machines[3]);
+    for (const key of keys) await s.call(s.machines[0], 'SET', key, 2);
+    await s.time.sleep(5000);
+    assert.ok(owed() > 0);
+    assert.equal(owed(), strays());
+  });
+});

@@ -161,6 +161,7 @@ longStory('a first seed that has begun alone is ready, and does not say that all
   pods[0].disk.wipe();
   const host = world.newAddress();
   world.cluster.network.partition([host], [pods[1].host, pods[2].host]);
+  world.allowFoundingAlone(pods[0]);
   await world.start(pods[0], host);
   await world.ready(pods[0]);
   assert.match(String(await world.ask(pods[0], 'INFO', 'persistence')), /cluster_trouble:it has begun alone/);

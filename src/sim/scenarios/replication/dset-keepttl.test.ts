@@ -72,7 +72,7 @@ longTest('the option W counts behind KEEPTTL', () => {
     await s.stop(s.machines[2]);
     await s.time.sleep(3000);
     const reply = await s.call(s.machines[0], 'DSET', 'k', 'v', 'KEEPTTL', 'W', 3, 'TIMEOUT', 100);
-    assert.match(String(reply), /^-NOREPLICAS/);
+    assert.match(String(reply), /^-INDOUBT/);
     await s.heal();
   });
 });
