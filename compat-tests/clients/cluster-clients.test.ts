@@ -295,7 +295,7 @@ longTest('the same holds for the processes of gramme local, which stops when its
 
   await assertServedDuring(t, ports, () => process.kill(pids[NODES - 1], 'SIGKILL'));
   await onEach(ports.slice(0, -1), (redis) =>
-    eventually(async () => assert.match(await redis.info('cluster'), /^peers_alive:1\r$/m)),
+    eventually(async () => assert.match(await redis.info('cluster'), /^peers_down:1\r$/m)),
   );
   await assertReportedDead(ports);
 

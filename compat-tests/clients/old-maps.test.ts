@@ -108,6 +108,8 @@ function start(scope: Scope, host: string, port: number, dir: string): Promise<E
     'protected-mode': false,
     'cluster-port': port + BUS_OFFSET,
     'cluster-seeds': HOSTS.map((seed) => `${seed}:${port + BUS_OFFSET}`),
+    // The seeds are six addresses of three nodes, so the nodes are no majority of them.
+    'cluster-founders': 3,
     'cluster-auto-join': true,
     'cluster-enabled': true,
     'cluster-partitions': 16,

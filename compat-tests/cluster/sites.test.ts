@@ -260,8 +260,10 @@ function acrossSites(started: () => Promise<Pair>): void {
         assert.ok(page.includes(`\ngramme_${sample}\n`), sample);
       assert.match(page, /^gramme_site_state\{site="west",id="\w+",state="in-step"\} 1$/m);
       assert.match(page, /^gramme_site_lag_seconds\{site="west",id="\w+"\} [\d.]+$/m);
+      // Only a key's coordinator sends and takes its records.
+      const pages = (await Promise.all(sites.east.map(metricsOf))).join('');
       for (const name of ['records_sent', 'records_taken', 'bytes_sent', 'bytes_received'])
-        assert.match(page, new RegExp(`^gramme_site_${name}_total [1-9]`, 'm'));
+        assert.match(pages, new RegExp(`^gramme_site_${name}_total [1-9]`, 'm'));
     });
   });
 }

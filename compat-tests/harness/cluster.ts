@@ -224,7 +224,10 @@ async function assertSameData(members: readonly ProcessNode[]): Promise<void> {
   const copies = Number(info.get('replicas_n'));
   if (members.length <= copies) return assertSame(members);
   const width = SLOTS / Number(info.get('partitions'));
-  for (const [start, end, ...homes] of (await members[0].call('CLUSTER', 'SLOTS')) as SlotRange[]) {
+  // The connection of `gramme bench` gets the ring's replicas, whereas other clients get a map with one master.
+  const router = await members[0].connect({ connectionName: 'gramme-bench' });
+  const ranges = (await router.call('CLUSTER', 'SLOTS').finally(() => router.disconnect())) as SlotRange[];
+  for (const [start, end, ...homes] of ranges) {
     const replicas = members.filter((node) => homes.some(([, port]) => port === node.port));
     assert.equal(replicas.length, copies, `slots ${start}-${end} are served by ${replicas.length} nodes`);
     for (let p = Math.floor(start / width); p * width <= end; p++) await assertSame(replicas, p);

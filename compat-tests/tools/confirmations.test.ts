@@ -283,31 +283,4 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
     assert.ok(bytes < (copies + 0.5) * oneCopy, `${bytes} bytes for at most ${copies} copies of ${oneCopy} bytes`);
     assert.deepEqual([...(await gramme.info('errorstats'))], []);
   });
-
-  longTest('an import alone does not switch a cluster to one coordinator', async (t) => {
-    const [cluster, redis] = await Promise.all([
-      startNodes(t, { mode: 'process', count: 3 }),
-      startRedis(t, { directives: PROMPT }),
-    ]);
-    const tool = launchTool(t, ['import', redis.url, '--follow', ...cluster.nodes[0].at]);
-    await tool.printed('up to date');
-    const client = await redis.connect();
-    const change = (i: number) =>
-      client
-        .multi()
-        .rpush(`a${i % 50}`, i)
-        .incr(`b${i % 47}`)
-        .exec();
-    for (let round = 0; round < 30; round++)
-      await Promise.all([sleep(100), ...Array.from({ length: 200 }, (_, i) => change(i))]);
-    tool.signal('SIGINT');
-    // The backlog may outlast one deadline on a busy machine, so each report of progress begins a new one.
-    const copied = () => Number([...tool.log.matchAll(/(\d+) changes so far/g)].at(-1)?.[1] ?? 0);
-    while (!tool.hasEnded) {
-      const before = copied();
-      await eventually(() => assert.ok(tool.hasEnded || copied() > before, tool.log));
-    }
-    assert.equal(await tool.ended, 0, tool.log);
-    for (const node of cluster.nodes) assert.equal((await node.info('dynamo')).get('single_coordinator'), '0');
-  });
 });

@@ -57,8 +57,8 @@ longTest('a backup is refused until the log is in the store, and recover reads t
   assert.deepEqual(await target.call('MGET', 'balance:old', 'balance:new'), ['1', '2']);
 
   cpSync(survivor.directory, join(work, 'alone'), { recursive: true });
-  const alone = await embedOn(t, join(work, 'alone'), { ...GROUP, 'cluster-partitions': 32 });
-  await fails(/group money are still in its log/, 'backup', join(work, 'of-alone'), ...alone.at);
+  const alone = embedOn(t, join(work, 'alone'), { ...GROUP, 'cluster-partitions': 32 });
+  await assert.rejects(alone, /belongs to a member of a cluster.*gramme recover/);
 
   await survivor.restart();
   await survivor.call('DYNAMO', 'GROUPS', 'FORCE', 'money');

@@ -107,7 +107,18 @@ export function masterRanges(cluster: ClusterView): SlotRange[] {
   const served = slotRanges(cluster);
   const known = masterViews.get(served);
   if (known !== undefined) return known;
-  const anchors = anchorsOf(cluster).filter(({ id }) => isServing(cluster, id));
+  const ranges = withAnchors(cluster, served, (id) => isServing(cluster, id));
+  masterViews.set(served, ranges);
+  return ranges;
+}
+
+/** Returns the ranges without their replicas, and gives each of the named members its anchor slot. */
+function withAnchors(
+  cluster: ClusterView,
+  served: readonly SlotRange[],
+  isNamed: (id: string) => boolean,
+): SlotRange[] {
+  const anchors = anchorsOf(cluster).filter(({ id }) => isNamed(id));
   const ranges: SlotRange[] = [];
   for (const { start, end, nodes } of served) {
     let from = start;
@@ -118,7 +129,6 @@ export function masterRanges(cluster: ClusterView): SlotRange[] {
     }
     addRange(ranges, from, end, [nodes[0]]);
   }
-  masterViews.set(served, ranges);
   return ranges;
 }
 
@@ -126,19 +136,25 @@ export function masterRanges(cluster: ClusterView): SlotRange[] {
  * Returns the node that probably coordinates a partition on the other side of a network partition: the first node of
  * its preference list that this node can't reach.
  */
-export function masterBeyondCut({ ring, peers, stopping }: ClusterView, partition: number): string | undefined {
-  return ring.preferenceList(partition).find((id) => !peers.isHealthy(id) && !stopping.has(id));
+export function masterBeyondCut(cluster: ClusterView, partition: number): string | undefined {
+  return cluster.ring.preferenceList(partition).find((id) => isBeyondCut(cluster, id));
 }
 
-/** Returns the slot map with which a node that is cut off sends its clients away (`services/failover/referral`). */
+const isBeyondCut = ({ peers, stopping }: ClusterView, id: string) => !peers.isHealthy(id) && !stopping.has(id);
+
+/**
+ * Returns the slot map with which a node that is cut off sends its clients away (`services/failover/referral`). It names
+ * every member beyond the cut, because a client such as redis-py forgets all nodes that its latest map lacks.
+ */
 export function rangesBeyondCut(cluster: ClusterView, config: Config): SlotRange[] {
   const width = SLOTS / cluster.ring.partitions;
+  const beyond = cluster.ring.members.filter((id) => isBeyondCut(cluster, id)).sort();
   const ranges: SlotRange[] = [];
   for (let p = 0; p < cluster.ring.partitions; p++) {
     const master = masterBeyondCut(cluster, hasOneMaster(config) ? 0 : p) ?? cluster.self;
-    addRange(ranges, p * width, (p + 1) * width - 1, [master]);
+    addRange(ranges, p * width, (p + 1) * width - 1, [master, ...beyond.filter((id) => id !== master)]);
   }
-  return ranges;
+  return config.bool('cluster-enabled') ? withAnchors(cluster, ranges, (id) => beyond.includes(id)) : ranges;
 }
 
 /** Returns true if `masterRanges` names this node as the slot's master. */
