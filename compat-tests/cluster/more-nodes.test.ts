@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { longTest } from '../../src/sim/effort.ts';
 import { freshDirectory, removeDirectory } from '../harness/directories.ts';
-import { sharedNodes } from '../harness/start.ts';
+import { sharedNodes, startNodes } from '../harness/start.ts';
 import { runHere } from '../harness/tool-here.ts';
 import { sleep } from '../harness/waiting.ts';
 
@@ -52,5 +52,32 @@ longTest('commands that only look at a key leave it idle, at any node', async ()
     const longest = Math.max(...(await idle(key)));
     const secondsSince = Math.floor((performance.now() - readAt) / 1000);
     assert.ok(longest < IDLE_SECONDS + secondsSince, `${key}: a read is a use`);
+  }
+});
+
+longTest('a cache that has room for its keys evicts none when one node reads them all with leases', async (t) => {
+  const directives = { maxmemory: '4mb', 'maxmemory-policy': 'allkeys-lru' };
+  const { nodes } = await startNodes(t, { count: 5, directives });
+  const client = await nodes[0].connect();
+  const batches = Array.from({ length: 90 }, (_, b) => Array.from({ length: 50 }, (_, i) => `key:${b}:${i}`));
+  const value = 'x'.repeat(1000);
+  for (const keys of batches) await Promise.all(keys.map((key) => client.set(key, value)));
+  const script = 'return #redis.call("MGET", unpack(KEYS))';
+  for (const keys of batches) assert.equal(await client.exists(keys), keys.length);
+  for (const keys of batches) assert.equal(await client.eval(script, keys.length, ...keys), keys.length);
+  for (const keys of batches) assert.deepEqual(new Set(await client.mget(keys)), new Set([value]));
+  for (const node of nodes) assert.equal((await node.info('stats')).get('evicted_keys'), '0');
+});
+
+longTest('MGET with leases counts as a use of each key', async () => {
+  const client = await (await fourNodes()).nodes[0].connect();
+  const keys = Array.from({ length: 50 }, (_, i) => `leased:${i}`);
+  for (const key of keys) await client.set(key, 'value');
+  await sleep(IDLE_SECONDS * 1000);
+  const readAt = performance.now();
+  await client.mget(keys);
+  for (const key of keys) {
+    const idle = Number(await client.object('IDLETIME', key));
+    assert.ok(idle < IDLE_SECONDS + Math.floor((performance.now() - readAt) / 1000), `${key}: ${idle} s`);
   }
 });

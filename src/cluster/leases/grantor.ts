@@ -7,7 +7,7 @@ import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts
 import { tunable } from '../../base/tunable.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
-import { headOf, isOversized, OVERSIZED, withoutLeaves } from '../../store/disk/batch-loads.ts';
+import { headWithoutUse, isOversized, OVERSIZED, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Keyspace } from '../../store/keyspace/keyspace.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
@@ -226,7 +226,7 @@ export class LeaseGrantor {
       const seen = holderContexts[i];
       while (!keys.isKnown(place.db, place.key, place.slot)) await store.keyCache.load([withoutLeaves(place)]);
       if (hasContext(keys, place, seen)) continue;
-      const stored = headOf(keys, place);
+      const stored = headWithoutUse(keys, place);
       if (!isLong(stored) || deltaSince(stored, seen) !== null) continue;
       const sentContext = stored!.context();
       if (claim.isOver) return;
@@ -311,14 +311,14 @@ export class LeaseGrantor {
 /** Returns true if this node's copy of a key has this context. A packed key stays packed. */
 function hasContext(keys: Keyspace, place: KeyPlace, context: Context): boolean {
   const address = keys.packed.findKey(place.db.index, place.key);
-  const hash = address !== NOT_PACKED ? keys.packed.contextHash(address) : headOf(keys, place)?.contextHash();
+  const hash = address !== NOT_PACKED ? keys.packed.contextHash(address) : headWithoutUse(keys, place)?.contextHash();
   return (hash ?? 0) === context.hash();
 }
 
 /** Returns what a lease holder with the given context lacks of a key, or null if both nodes have the same context. */
 function missingStateOf(keys: Keyspace, place: KeyPlace, theirs: Context): Delta | null {
   if (hasContext(keys, place, theirs)) return null;
-  const stored = headOf(keys, place);
+  const stored = headWithoutUse(keys, place);
   return deltaSince(stored, theirs) ?? wholeDelta(stored);
 }
 

@@ -9,12 +9,12 @@ import { hlcOfMs } from '../../causality/clock.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { decodeState } from '../../crdt/state/encoding.ts';
-import { contextOf, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
+import { contextOf, headWithoutUse, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { PART_BYTES } from '../bus/fragments.ts';
 import { ASK_LEASE, PIN, RETURN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
-import { applyAhead, type Delta, loadForMerge } from '../replication/delta.ts';
+import { applyAhead, type Delta, isLong, loadForMerge } from '../replication/delta.ts';
 import { type AcquireCallbacks, type LeasePlan, LeaseRequest } from './lease-request.ts';
 import { Claim } from './lock-table.ts';
 import {
@@ -252,7 +252,11 @@ export class LeaseHolder {
         if (theirs === null) continue;
         if (theirs instanceof MissedEvents) await applyAhead(store, places[i], theirs);
         else await loadForMerge(store, places[i], theirs.context);
+        const isBorrowed = store.keyCache.eviction.isOn && this.hashOf(places[i]) === 0;
         merge(places[i], theirs);
+        // A large collection stays for a while, so that the next script on it needs only its latest events.
+        if (isBorrowed && (request.plan.onlyIfSmall || !isLong(headWithoutUse(store.keys, places[i]))))
+          request.borrowed.push([places[i], this.hashOf(places[i])]);
       }
       setEncodings(this.deps.store, places, encodings);
     }
@@ -260,6 +264,12 @@ export class LeaseHolder {
     if (request.isOver) return;
     const places = request.plan.toRead(request.unleased);
     if (places.length > 0) await request.plan.read(places);
+  }
+
+  /** Returns the hash of the context of this node's copy, 0 if it has none, or -1 if only the disk can tell. */
+  private hashOf(place: KeyPlace): number {
+    const { keys } = this.deps.store;
+    return keys.isKnown(place.db, place.key, place.slot) ? (contextOf(keys, place)?.hash() ?? 0) : -1;
   }
 
   private pin(request: LeaseRequest): void {
@@ -297,6 +307,8 @@ export class LeaseHolder {
       sendTo(this.deps, peer, RETURN, w);
     }
     if (request.claim !== null) this.deps.locks.release(request.claim);
+    // A cache would otherwise evict its own keys to make room for the copies of keys that clients have only read.
+    for (const [place, hash] of request.borrowed.splice(0)) this.deps.dropCopy(place, hash);
   }
 
   /**

@@ -73,6 +73,8 @@ export class LeaseRequest {
   readonly grantors = new Map<Peer, Grantor>();
   /** The keys for which no lease was granted, because their coordinator refused or was unreachable. */
   readonly unleased: KeyPlace[] = [];
+  /** In a cache, the keys of which this node had no copy before, each with the hash of the granted context. */
+  readonly borrowed: [KeyPlace, number][] = [];
   /** The transaction's claim on the keys that this node coordinates, or null if it has made none. */
   claim: Claim | null = null;
   /**

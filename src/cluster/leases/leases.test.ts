@@ -85,6 +85,7 @@ class Node {
       shard: () => ({ has: () => true }),
       partialKeys: { at: () => null },
       scope: new CommandScope(),
+      withoutUse: (_: unknown, lookUp: () => unknown) => lookUp(),
       objectOf: (_: unknown, key: string) =>
         this.newerState.has(key)
           ? { contextHash: () => 7, state: { bytes: 0, eventsMissedBy: () => null }, copyState: () => new KeyState() }
@@ -93,10 +94,11 @@ class Node {
       setEncodingFlags: ({ key }: KeyPlace, encodings: number) => this.encodings.set(key, encodings),
     };
     const encode = async (w: ByteWriter, state: KeyState) => encodeState(w, state, false);
-    const keyCache = { load: async () => {}, pin: () => () => {} };
+    const keyCache = { load: async () => {}, pin: () => () => {}, eviction: { isOn: false } };
     const store = { keys, placeOf: (_: unknown, key: string) => place(key), keyCache, slicer: { encode } };
     this.leases = new Leases({
       beforeRequest: () => {},
+      dropCopy: () => {},
       store: store as unknown as Store,
       self: name,
       peers: { commandTime: (x: number) => x },

@@ -89,6 +89,8 @@ export interface LeasesDeps {
   sendAll(peer: Peer, place: KeyPlace): Promise<boolean>;
   /** Merges a grantor's state of a key into this node's store. */
   merge(place: KeyPlace, theirs: Delta): void;
+  /** Drops this node's copy of a key that it has only borrowed, unless the copy's context has another hash by now. */
+  dropCopy(place: KeyPlace, hash: number): void;
   /** Calls back when all writes received from the peer so far have been applied. */
   whenTaken(peer: Peer, tell: () => void): void;
   /** Schedules the end of the tick, at which queued messages are sent. */

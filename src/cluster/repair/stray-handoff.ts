@@ -306,6 +306,23 @@ export class StrayHandoff {
     assert(!s.homes.includes(this.deps.peers.self), 'a home replica never deletes a key as a stray');
     const b = this.deps.trees.tree(s.p).bucketOf(positionOf(place.slot, place.key));
     s.sums[b] = subtractHash(s.sums[b], o.term);
+    this.forget(place, o);
+  }
+
+  /**
+   * Deletes a stray key that a lease has just brought from its coordinator, if it is unchanged. No replica is asked,
+   * because this node has acknowledged no write of the key. While a replica is down, this node may be its fallback.
+   */
+  dropBorrowed(place: KeyPlace, hash: number): void {
+    const { ring, peers, holdsLease } = this.deps;
+    const p = this.keys.partitionOf(place.slot);
+    if (this.isPaused || ring.isMoving(p) || !this.belongsToOthers(p) || holdsLease(place)) return;
+    if (!ring.homes(p).every((id) => peers.isHealthy(id))) return;
+    const o = this.keys.shard(place.db, place.slot).get(place.key);
+    if (o !== undefined && o.contextHash() === hash) this.forget(place, o);
+  }
+
+  private forget(place: KeyPlace, o: StoredKey): void {
     this.stats.strays++;
     this.keys.remoteEvents.forgetKey(place.db, o);
     // From now on, the key's tombstone may be collected while this node is down.

@@ -48,15 +48,18 @@ export function headOf(keys: Keyspace, { db, key, slot }: KeyPlace): StoredKey |
   return keys.scope.withLeavesAtHand(() => keys.objectOf(db, key, slot));
 }
 
+/** Returns the same as `headOf`, but counts no access, so that the key stays as idle as it was. */
+export function headWithoutUse(keys: Keyspace, place: KeyPlace): StoredKey | null {
+  return keys.withoutUse(place, () => headOf(keys, place));
+}
+
 /**
- * Returns the causal context of a key whose head is in memory, or null if nothing is stored for the key. Unlike
- * `headOf`, it leaves a packed key packed.
+ * Returns the causal context of a key whose head is in memory, or null if nothing is stored for the key. It counts no
+ * access, and leaves a packed key packed.
  */
 export function contextOf(keys: Keyspace, place: KeyPlace): Context | null {
   const address = keys.packed.findKey(place.db.index, place.key);
-  if (address === NOT_PACKED) return headOf(keys, place)?.context() ?? null;
-  keys.countRecordUse(address);
-  return keys.packed.context(address);
+  return address !== NOT_PACKED ? keys.packed.context(address) : (headWithoutUse(keys, place)?.context() ?? null);
 }
 
 /** Returns true if the key's head is in memory, and its other leaves must not be loaded because it is oversized. */

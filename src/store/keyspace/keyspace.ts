@@ -574,9 +574,14 @@ export class Keyspace {
    * commands that do not read the value.
    */
   findWithoutUse(db: Database, key: string, slot: number): StoredKey | null {
+    return this.withoutUse({ db, key, slot }, () => this.find(db, key, slot));
+  }
+
+  /** Runs a lookup of the key, and then restores the key's last access time and LFU counter. */
+  withoutUse({ db, key, slot }: KeyPlace, lookUp: () => StoredKey | null): StoredKey | null {
     const before = db.shards[slot >> this.shift].peek(key);
     const { used, flags } = before ?? { used: this.scope.seconds, flags: 0 };
-    const o = this.find(db, key, slot);
+    const o = lookUp();
     if (o === null) return null;
     o.used = used;
     o.flags = (o.flags & ~USES) | (flags & USES);
