@@ -29,9 +29,13 @@ export class CommandStat {
   readonly name: string;
   /** The event name under which the latency monitor records a slow call. */
   readonly event: string;
+  /** True if the command is usually so fast that only a sample of its calls is timed. */
+  isSampled = false;
   /** True if the command may write, by itself or through the script or transaction that it runs. */
   mayWrite = false;
   calls = 0;
+  /** The share of `calls` that the running script or transaction has made. It is taken back if the run is undone. */
+  nestedCalls = 0;
   /** The value of `calls` at which the next call is timed. */
   nextTimedCall = 0;
   /**
@@ -56,6 +60,7 @@ export class CommandStat {
 
   clear(): void {
     this.calls =
+      this.nestedCalls =
       this.nextTimedCall =
       this.rejected =
       this.failed =
@@ -86,6 +91,12 @@ export class CommandStat {
       if (usec > this.worstUsec) this.worstUsec = usec;
     } else this.histogram = null;
     this.catchUp();
+  }
+
+  /** Forgets the calls of a run that is undone. The time that they took stays counted. */
+  takeBackNested(): void {
+    this.calls -= this.nestedCalls;
+    this.timedCalls = Math.min(this.timedCalls, this.calls);
   }
 
   /** Accounts for the untimed calls, assuming that each took as long as the latest timed call. */

@@ -371,7 +371,7 @@ function cpuSection({ server }: CommandContext): Fields {
 function commandstatsSection({ table }: CommandContext): Fields {
   const fields: Fields = [];
   for (const { stat } of table.all) {
-    if (stat.calls === 0 && stat.rejected === 0 && stat.failed === 0) continue;
+    if (stat.calls === 0 && stat.rejected === 0 && stat.failed === 0 && stat.slow === null) continue;
     const usec = Math.round(stat.totalUsec());
     const each = (stat.calls > 0 ? usec / stat.calls : 0).toFixed(2);
     const { slow } = stat;

@@ -36,6 +36,9 @@ function partsOf({ tips = [], keys = [] }: CommandSpec): Joined | null {
  */
 const COORDINATED = new Set<CommandSpec['group']>(['dynamo', 'server', 'scripting']);
 
+/** A call with more arguments than this may be slow, even if its command is usually fast. */
+const MANY_ARGUMENTS = 16;
+
 /** Returns a command's ACL categories without '@': the declared ones, and those that Redis derives from flags. */
 function categoriesOf(spec: CommandSpec): string[] {
   const set = new Set<string>(spec.categories);
@@ -82,8 +85,8 @@ export class Command implements RuledCommand {
   readonly addsData: boolean;
   /** True if the command fills a key with what other keys hold, as COPY, MOVE and SUNIONSTORE do. */
   readonly storesCopy: boolean;
-  /** True if the command is fast regardless of the key's size. Only a sample of such calls is timed. */
-  readonly brief: boolean;
+  /** A call with at most this many arguments is fast regardless of the key's size. Only a sample of such calls is timed. */
+  readonly briefArgc: number;
   readonly noAuth: boolean;
   readonly noScript: boolean;
   readonly skipMonitor: boolean;
@@ -147,7 +150,8 @@ export class Command implements RuledCommand {
       spec.keys !== undefined && spec.keys.length > 1 && spec.keys.some((k) => k.flags.includes('OW'));
     this.storesCopy = overwritesOne || spec.databaseAt !== undefined;
     // Redis does not flag SET as fast, because SET may free a large value.
-    this.brief = has('fast') || spec.name === 'set';
+    const isFast = has('fast') || spec.name === 'set';
+    this.briefArgc = !isFast ? 0 : spec.syntax === 'key [count]' ? 2 : MANY_ARGUMENTS;
     this.noAuth = has('no_auth');
     this.noScript = has('noscript');
     this.skipMonitor = has('skip_monitor') || has('admin');
@@ -171,6 +175,7 @@ export class Command implements RuledCommand {
     this.becomes = spec.becomes !== undefined;
     this.local = spec.own === true || /^(dynamo|debug|command|cluster)\|/.test(this.fullName);
     this.stat = stat ?? new CommandStat(this.fullName, has('fast'));
+    this.stat.isSampled ||= isFast;
     this.stat.mayWrite ||= this.write && !this.fullName.endsWith('_ro');
     this.subcommands = spec.subcommands
       ? new Map(spec.subcommands.map((s) => [s.name, new Command(s, spec.name)]))

@@ -175,6 +175,7 @@ function body(c: CommandContext, by: By, asReader: boolean): void {
   if (scripts.busy !== null && scripts.busy.client !== c.client) throw new RunAgain(nextTick(c));
   if (scripts.busy === null) needUnnamed(c);
   const paused = scripts.resume(c.client, keys.stats.events);
+  if (paused !== null) c.client.extraMs += server.clock.monotonic() - paused.beganAt;
   if (c.client.progress?.isKilled) throw KILLED;
   const before = paused?.run as Run | undefined;
   const run =
@@ -252,7 +253,7 @@ export function evaluating(name: string, how: By, readOnly: boolean): CommandSpe
       name: `${name}${BODY}`,
       internal: name,
       arity: -7,
-      flags: ['write', 'skip_monitor', 'skip_slowlog'],
+      flags: ['write', 'skip_monitor'],
       asSent,
       getKeys: keysOfBody,
       withKeys,

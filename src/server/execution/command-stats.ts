@@ -1,9 +1,10 @@
 /**
  * Records commands for MONITOR, the command statistics, the slow log, the latency monitor and the hot-key counters.
  *
- * A forwarded command is reported at the node that its client is connected to, in the form in which the client sent it.
- * EXEC and EVAL, which are rewritten into internal commands, are also reported as sent, together with their nested
- * commands.
+ * A forwarded command is counted and shown at the node that its client is connected to. It enters the slow log and the
+ * latency monitor of the node that runs it, because it has kept that node busy. EXEC and EVAL, which are rewritten into
+ * internal commands, are reported as sent, together with their nested commands. A command that runs several times is
+ * reported once.
  */
 
 import { bytesOnWire } from '../../commands/core/client-line.ts';
@@ -11,13 +12,18 @@ import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { BODY, execAsSent, partsOf } from '../../commands/scripting/transactions.ts';
 import { Argv } from '../../resp/argv.ts';
+import type { SlowCall } from '../../services/stats/stats.ts';
 import type { Client, ReplyPlaceholder } from '../../session/client.ts';
-import { type CommandStat, SlowCalls } from '../../session/command-stat.ts';
+import type { CommandStat } from '../../session/command-stat.ts';
 import { formatMonitorLine } from '../../session/monitor.ts';
+import { isInternal } from './internal-client.ts';
 import type { Output } from './output.ts';
 
-/** A command with more arguments than this is always timed, because it may be slow even if its kind is usually fast. */
-const MANY_ARGUMENTS = 16;
+/** A command with more bytes than this is always timed, because it may be slow even if its kind is usually fast. */
+const MANY_BYTES = 16 * 1024;
+
+/** The commands with which a tool watches a node. On a busy machine they would push other entries out of the slow log. */
+const POLLS = /^(info|slowlog\|get|client\|list|dynamo\|(ring|hints|groups|sites))$/;
 
 const ERROR_BYTE = 45;
 
@@ -31,6 +37,11 @@ export function countCall(client: Client, stat: CommandStat): void {
   if (client.origin !== 'connection') return;
   stat.calls++;
   client.calls++;
+}
+
+/** Returns true if this node counts a nested command. The sender of a transaction can't know what a script calls. */
+function countsNested(client: Client, isScripted: boolean): boolean {
+  return !isInternal(client) || (isScripted && !client.isUnreported);
 }
 
 /** The memory of a queued MONITOR line beside its text, in bytes. */
@@ -52,6 +63,9 @@ export class CommandStats {
   private tick = 0;
   /** The bytes of the current reply that bypass the output buffer. They are tracked only while hot keys are counted. */
   givenBytes = 0;
+  /** The commands that the running script or transaction has called, and those of the calls that were slow. */
+  private readonly nestedStats: CommandStat[] = [];
+  private readonly nestedSlowCalls: SlowCall[] = [];
 
   constructor(context: CommandContext, output: Output) {
     this.context = context;
@@ -70,12 +84,13 @@ export class CommandStats {
    * Returns true if this call must be timed. Fast commands are only sampled, because reading the clock would be a large
    * part of their cost.
    */
-  isTimed(client: Client, { brief, stat }: Command, argv: Argv): boolean {
+  isTimed(client: Client, { briefArgc, stat }: Command, { argc, offsets }: Argv): boolean {
     const { sla, stats, hotKeys } = this.context.server;
     const isFirst = sla.tickBeganAt !== this.tick;
     this.tick = sla.tickBeganAt;
-    if (!brief || argv.argc > MANY_ARGUMENTS || stats.timeAll || hotKeys.isOn) return true;
-    return client.origin === 'connection' && (isFirst || stat.calls >= stat.nextTimedCall);
+    if (isFirst || argc > briefArgc || stats.timeAll || hotKeys.isOn) return true;
+    if (offsets[2 * argc - 1] - offsets[0] > MANY_BYTES) return true;
+    return stat.calls >= stat.nextTimedCall && countsNested(client, this.context.isScripted);
   }
 
   /**
@@ -89,16 +104,59 @@ export class CommandStats {
       client.onBehalfOf.extraMs += ms;
       return;
     }
-    // A forwarded command is counted as a call by the node that sent it. It still enters this node's latency monitor
-    // and slow log, because it has kept this node busy.
     if (client.origin === 'connection') {
       command.stat.recordCall(ms * 1000, stats.tracking);
       client.calls++;
     }
     stats.latency(command.stat.event, ms);
-    if (command.skipSlowlog || !stats.isSlow(ms * 1000)) return;
-    (command.stat.slow ??= new SlowCalls()).add(ms);
-    stats.recordSlow(ms * 1000, withoutSecrets(command, argv), client);
+    const slow = this.slowCallOf(client, command, argv, ms);
+    if (slow !== null) stats.recordSlow(slow, client);
+  }
+
+  /** Returns a call's entry for the slow log, in the words of its client, or null if the call gets none. */
+  private slowCallOf(client: Client, command: Command, argv: Argv, ms: number): SlowCall | null {
+    const { stats } = this.context.server;
+    if (command.skipSlowlog || !stats.isSlow(ms * 1000)) return null;
+    if ((isInternal(client) && client.isUnreported) || (client.isTool && POLLS.test(command.fullName))) return null;
+    const sent = command.spec.asSent?.(this.context, argv) ?? withoutSecrets(command, argv);
+    return { stat: command.stat, ms, args: stats.shorten(sent) };
+  }
+
+  /**
+   * Records a command of a script or transaction. The record is provisional until `endRun`.
+   * @param ms The command's duration, or a negative number if it was not timed.
+   */
+  recordNested(client: Client, command: Command, argv: Argv, ms: number): void {
+    const { server, isScripted } = this.context;
+    const { stats } = server;
+    const { stat } = command;
+    if (countsNested(client, isScripted)) {
+      if (ms < 0) stat.calls++;
+      else stat.recordCall(ms * 1000, stats.tracking);
+      client.calls++;
+      if (stat.nestedCalls++ === 0) this.nestedStats.push(stat);
+    }
+    if (ms < 0) return;
+    stats.latency(stat.event, ms);
+    const slow = this.slowCallOf(client, command, argv, ms);
+    if (slow !== null && this.nestedSlowCalls.push(slow) > stats.slowlogMax)
+      stats.recordSlow(this.nestedSlowCalls.shift()!, client);
+  }
+
+  /**
+   * Ends a run of a script or transaction.
+   * @param stands False if the command starts again, and so will make the same calls again.
+   */
+  endRun(client: Client, stands: boolean): void {
+    for (let stat = this.nestedStats.pop(); stat !== undefined; stat = this.nestedStats.pop()) {
+      if (!stands) {
+        client.calls -= stat.nestedCalls;
+        stat.takeBackNested();
+      }
+      stat.nestedCalls = 0;
+    }
+    if (this.nestedSlowCalls.length === 0) return;
+    for (const slow of this.nestedSlowCalls.splice(0)) if (stands) this.context.server.stats.recordSlow(slow, client);
   }
 
   /**
@@ -146,7 +204,7 @@ export class CommandStats {
     const stat = placeholder.stat!;
     this.countError(stat, reply, 0, reply.length);
     placeholder.client.calls += 1 + (placeholder.parts?.length ?? 0);
-    if (stat.calls < stat.nextTimedCall && placeholder.parts === null) {
+    if (stat.isSampled && stat.calls < stat.nextTimedCall) {
       stat.calls++;
       return;
     }

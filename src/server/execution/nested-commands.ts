@@ -12,7 +12,7 @@ import type { Command } from '../../commands/core/table.ts';
 import { areAllAtHand } from '../../commands/keys/listed-keys.ts';
 import { traitsOf } from '../../commands/scripting/queued-traits.ts';
 import { isLasting, isRehearsed, WAITS_AFTER_FLUSH } from '../../commands/scripting/rehearsal.ts';
-import { asAllowed, discarded, isTentative, mayWrite } from '../../commands/scripting/transactions.ts';
+import { asAllowed, BODY, discarded, isTentative, mayWrite } from '../../commands/scripting/transactions.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -20,7 +20,7 @@ import type { Progress } from '../../session/client.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { ChangePool } from '../../store/write/change-pool.ts';
-import { type CommandStats, countCall } from './command-stats.ts';
+import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
 import { RunMemory } from './run-memory.ts';
 import type { Runner } from './runner.ts';
@@ -88,9 +88,12 @@ export class NestedCommands {
     for (const i of c.table.keyPositions(spec, c.argv) ?? []) listing.addOwn(c.dbOf(c.argv, i).index, c.argv.str(i));
   }
 
-  /** Undoes what a run has done besides writing keys: its changes to the variables of libraries, and its SWAPDBs. */
+  /** Undoes what a run has done besides writing keys: its statistics, the variables of libraries, and its SWAPDBs. */
   beforeRestart(): void {
-    const { keys, mayRunAgain, server } = this.whole;
+    const { argv, client, keys, mayRunAgain, server, table } = this.whole;
+    // A paused script continues without repeating its calls, whereas a transaction around it starts again.
+    this.commandStats.endRun(client, server.scripts.busy?.client === client && table.find(argv)!.name !== BODY);
+    client.extraMs = 0;
     server.scripts.resetLibraries();
     if (mayRunAgain) return;
     for (const [number, db] of this.unswapped?.entries() ?? [])
@@ -160,6 +163,7 @@ export class NestedCommands {
     }
     const isTimed = this.commandStats.isTimed(client, command, part);
     const started = isTimed ? c.clock.monotonic() : 0;
+    const { extraMs } = client;
     const isSeen = c.server.monitors.size > 0 && client.origin === 'connection';
     // MONITOR shows a script before the commands that the script calls.
     if (isSeen) this.commandStats.addScriptLine(client, command, part);
@@ -178,8 +182,9 @@ export class NestedCommands {
     if (isTimed && from === undefined && c.server.hotKeys.isOn)
       this.commandStats.countKeys(command, part, db, started, out.pos - before);
     if (c.deferred !== null) return;
-    if (isTimed) this.commandStats.recordDuration(client, command, part, started);
-    else countCall(client, command.stat);
+    // A script that continues after a pause has added the time of its earlier slices to `extraMs`.
+    const ms = isTimed ? c.clock.monotonic() - started + client.extraMs - extraMs : -1;
+    this.commandStats.recordNested(client, command, part, ms);
   }
 
   /** Returns the error of a queued command, with a code that no client repeats if the other commands may write. */

@@ -53,6 +53,7 @@ import type { WaitForReplicas } from './wait-for-replicas.ts';
 
 type RunnerView = Pick<
   Runner,
+  | 'server'
   | 'keys'
   | 'store'
   | 'clock'

@@ -14,10 +14,11 @@ import type { Route } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
+import { isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
 
-type RunnerView = Pick<Runner, 'output' | 'placeholderForForwarded'>;
+type RunnerView = Pick<Runner, 'output' | 'placeholderForForwarded' | 'server'>;
 
 /** A command such as DEL runs in parts if it would need leases and has more keys than this. */
 export const MAX_LEASED_KEYS = tunable('leased-keys', 10_000, 2);
@@ -64,8 +65,13 @@ export function scatter(
   let refusals = 0;
   let sum = 0;
   let listBytes = 0;
+  // The parts stay out of the slow log, so the whole command enters it here, with the time that its client has waited.
+  const { clock, stats } = runner.server;
+  const [args, started] = [stats.shorten(argv), clock.monotonic()];
   const finish = () => {
     if (--open > 0) return;
+    if (!isInternal(client) && !command.skipSlowlog)
+      stats.recordSlow({ stat: command.stat, ms: clock.monotonic() - started, args }, client);
     output.queues.countQueued(client, -listBytes);
     if (command.write && refusals > 0 && refusals < byPart.size) output.fill(placeholder, errorBytes(PARTLY_RUN));
     else if (error !== null) output.fill(placeholder, error);

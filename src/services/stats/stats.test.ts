@@ -110,25 +110,27 @@ test('rates are averages of the last samples', () => {
 
 test('the slow log truncates as Redis does and keeps the latest', () => {
   const { stats, config, clock } = make();
-  stats.recordSlow(9_999, Argv.from(['GET']), client);
+  const record = (usec: number, words: string[]) =>
+    stats.recordSlow({ stat: new CommandStat('get'), ms: usec / 1000, args: stats.shorten(Argv.from(words)) }, client);
+  record(9_999, ['GET']);
   assert.equal(stats.slowlog.length, 0);
   const settings = [
     ['slowlog-max-len', '2'],
     ['slowlog-log-slower-than', '0'],
   ] as const;
   assert.equal(config.set(settings), null);
-  stats.recordSlow(1, Argv.from(['GET', 'a']), client);
+  record(1, ['GET', 'a']);
   clock.ms = 6000;
-  stats.recordSlow(2, Argv.from(['SET', 'a', 'v'.repeat(200)]), client);
+  record(2, ['SET', 'a', 'v'.repeat(200)]);
   clock.ms = 7000;
-  stats.recordSlow(3.4, Argv.from(['DEL', ...Array.from({ length: 40 }, (_, i) => `k${i}`)]), client);
+  record(3.4, ['DEL', ...Array.from({ length: 40 }, (_, i) => `k${i}`)]);
   const [first, second] = stats.slowlog;
   assert.deepEqual([first.id, first.time, second.id, second.time, second.usec], [1, 6, 2, 7, 3]);
   assert.equal(first.args[2], `${'v'.repeat(128)}... (72 more bytes)`);
   assert.equal(second.args.length, 32);
   assert.equal(second.args[31], '... (10 more arguments)');
   config.set([['slowlog-log-slower-than', '-1']]);
-  stats.recordSlow(1e9, Argv.from(['GET', 'a']), client);
+  record(1e9, ['GET', 'a']);
   assert.equal(stats.slowlog.length, 2);
 });
 

@@ -51,6 +51,13 @@ class Rate {
   }
 }
 
+/** A call that is about to enter the slow log. */
+export interface SlowCall {
+  stat: CommandStat;
+  ms: number;
+  args: string[];
+}
+
 export interface SlowEntry {
   id: number;
   /** Unix seconds. */
@@ -171,10 +178,8 @@ export class Stats {
 
   // ------------------------------------------------------------------ slow log
 
-  /** Keeps the command if it was slow. */
-  recordSlow(usec: number, argv: Argv, client: Client): void {
-    if (!this.isSlow(usec)) return;
-    this.slow.add(usec / 1000);
+  /** Returns a command's arguments as the slow log keeps them, which shortens long and many arguments. */
+  shorten(argv: Argv): string[] {
     const maxArgs = this.config.num('slowlog-entry-max-argc');
     const maxBytes = this.config.num('slowlog-entry-max-string-len');
     const n = argv.argc;
@@ -189,6 +194,15 @@ export class Stats {
       }
     }
     if (n > maxArgs) args.push(`... (${n - maxArgs + 1} more arguments)`);
+    return args;
+  }
+
+  /** Adds a command to the slow log, if it was slow. `args` is the result of `shorten`. */
+  recordSlow({ stat, ms, args }: SlowCall, client: Client): void {
+    const usec = ms * 1000;
+    if (!this.isSlow(usec)) return;
+    this.slow.add(ms);
+    (stat.slow ??= new SlowCalls()).add(ms);
     const time = Math.floor(this.clock.now() / 1000);
     const { connection } = client;
     const name = loggedText(client.name);
