@@ -15,6 +15,7 @@ import { Child } from '../harness/child.ts';
 import { atEnd, type Scope } from '../harness/scope.ts';
 import { DEADLINE_MS, eventually, sleep } from '../harness/waiting.ts';
 import { blocksOf } from '../manual/pages.ts';
+import { editString, skip as noBrowser, openKey, openTab, says } from '../tools/console-page.ts';
 import { installPackage } from './installed-package.ts';
 import { isolate, scratchDirectory } from './isolation.ts';
 import { forwardPorts, LinuxHost } from './linux-host.ts';
@@ -314,6 +315,33 @@ longTest('a rehearsal grows from one node to three, by the commands that the too
   atEnd(t, () => redis.disconnect());
   assert.equal(await redis.get('gramme:greeting'), 'hello');
 });
+
+longTest(
+  'the console edits a key of the cluster, as the operator and over TLS',
+  { skip: skip || noBrowser },
+  async (t) => {
+    const operator = new Operator(t);
+    const hosts = ['127.0.0.41', '127.0.0.42', '127.0.0.43'];
+    await operator.run(`gramme init ${hosts.join(' ')} --local --group locks=lock:`);
+    for (const host of hosts) operator.launch(`exec gramme-server gramme-cluster/${host}/gramme.conf`);
+    await operator.allIsWell(hosts.map((host) => `${host}:6379`));
+    const redis = connect(hosts, operator.login);
+    atEnd(t, () => redis.disconnect());
+    const served = operator.launch('. gramme-cluster/ops.env; exec gramme console');
+    await served.printed('?key=');
+    const { tab, wrong } = await openTab(t, /http:\S+/.exec(served.log)![0]);
+    await says(tab, /All 3 nodes are up and every key has its copies/);
+    for (const key of ['plain', 'lock:a']) {
+      await redis.set(key, 'old', 'EXAT', 4_000_000_000);
+      await openKey(tab, key);
+      await editString(tab, () => 'new');
+      assert.deepEqual([await redis.get(key), await redis.expiretime(key)], ['new', 4_000_000_000]);
+    }
+    await tab.getByRole('link', { name: 'Activity' }).click();
+    await tab.getByRole('region', { name: 'Clients' }).getByRole('cell', { name: 'app', exact: true }).waitFor();
+    assert.deepEqual(wrong, []);
+  },
+);
 
 for (const lacksMinimums of [false, true])
   longTest(

@@ -2,7 +2,7 @@
  * A cluster under test, or several linked sites: its network partitions, and the waits for it to recover from faults.
  */
 import assert from 'node:assert/strict';
-import type { RunningCluster } from '../../src/index.ts';
+import type { Directives, RunningCluster } from '../../src/index.ts';
 import { fieldsOf } from './clients.ts';
 import type { EmbeddedNode, ProcessNode, TestNode } from './node.ts';
 import { eventually } from './waiting.ts';
@@ -161,10 +161,14 @@ export class EmbeddedCluster extends TestCluster<EmbeddedNode> {
 }
 
 export class ProcessCluster extends TestCluster<ProcessNode> {
-  private readonly launchIn: (site: string) => Promise<ProcessNode>;
+  private readonly launchIn: (site: string, directives: Directives) => Promise<ProcessNode>;
 
   /** @param launchIn starts one more node with the seeds of a site */
-  constructor(nodes: ProcessNode[], stop: () => Promise<void>, launchIn: (site: string) => Promise<ProcessNode>) {
+  constructor(
+    nodes: ProcessNode[],
+    stop: () => Promise<void>,
+    launchIn: (site: string, directives: Directives) => Promise<ProcessNode>,
+  ) {
     super(nodes, stop);
     this.launchIn = launchIn;
   }
@@ -181,8 +185,8 @@ export class ProcessCluster extends TestCluster<ProcessNode> {
   }
 
   /** Starts a node, which joins by itself. Resolves when it serves; `settled` waits until it has its partitions. */
-  async add(site = this.nodes[0].site): Promise<ProcessNode> {
-    const node = await (await this.launchIn(site)).ready();
+  async add(site = this.nodes[0].site, directives: Directives = {}): Promise<ProcessNode> {
+    const node = await (await this.launchIn(site, directives)).ready();
     node.id = String(await node.call('CLUSTER', 'MYID'));
     this.nodes.push(node);
     return node;

@@ -142,7 +142,7 @@ async function startProcesses(scope: ManualScope, options: Shape & ProcessOption
   const { count, sites = [''] } = options;
   const places: { site: string; port: number }[] = [];
   for (const site of sites) for (let i = 0; i < count; i++) places.push({ site, port: await nodePort() });
-  const launch = (site: string, port: number) => {
+  const launch = (site: string, port: number, own: Directives = {}) => {
     const directives: Directives = {
       'cluster-seeds': places.filter((x) => x.site === site).map((x) => busAddressOf(x.port)),
       'cluster-auto-join': true,
@@ -155,14 +155,14 @@ async function startProcesses(scope: ManualScope, options: Shape & ProcessOption
       directives['site-port'] = sitePortOf(port);
       directives['site-seeds'] = places.filter((x) => x.site !== site).map((x) => siteAddressOf(x.port));
     }
-    return launchNode(scope, { ...options, port, directives: { ...directives, ...options.directives } }, site);
+    return launchNode(scope, { ...options, port, directives: { ...directives, ...options.directives, ...own } }, site);
   };
   const nodes = await Promise.all(places.map(({ site, port }) => launch(site, port)));
   await Promise.all(nodes.map((node) => node.ready()));
   return new ProcessCluster(
     nodes,
     () => scope.end(),
-    async (site) => launch(site, await nodePort()),
+    async (site, own) => launch(site, await nodePort(), own),
   );
 }
 

@@ -307,7 +307,7 @@ export const KEPT_TESTS: readonly KeptTests[] = [
       'command stats for scripts',
     ],
     onCluster: true,
-    reason: 'what a script calls at another node is neither shown nor counted',
+    reason: 'what a script calls at another node is counted there, and is not shown',
   },
   {
     tests: [

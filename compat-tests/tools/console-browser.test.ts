@@ -2,30 +2,18 @@
 /**
  * The console's page in a real browser, beside three nodes: one is killed and comes back, and somebody finds and
  * settles two versions, makes a key and types commands, also on a phone.
- * The browser is the `chromium` that is found on PATH, or the program that GRAMME_BROWSER names; without one this is
- * skipped.
  */
 
 import assert from 'node:assert/strict';
 import type { Page } from 'playwright-core';
-import { startConsole } from '../../src/cli/console/console.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
-import { findProgram, needs } from '../harness/programs.ts';
-import { atEnd, type Scope } from '../harness/scope.ts';
+import type { Scope } from '../harness/scope.ts';
 import { startNodes } from '../harness/start.ts';
-import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
+import { eventually } from '../harness/waiting.ts';
+import { consoleOf, DESKTOP, openTab, PHONE, says, skip } from './console-page.ts';
 
 const EVIL = '<img src=x onerror=alert(1)>';
-const DESKTOP = { width: 1280, height: 800 };
-const PHONE = { width: 360, height: 740 };
-
-const program = process.env['GRAMME_BROWSER'] || findProgram('chromium');
-const skip = needs('chromium', program !== null);
-
-async function says(page: Page, text: RegExp): Promise<void> {
-  await page.locator('h1', { hasText: text }).waitFor();
-}
 
 async function hasNoSideScroll(tab: Page): Promise<void> {
   assert.equal(await tab.evaluate('document.documentElement.scrollWidth'), PHONE.width);
@@ -151,24 +139,7 @@ async function typesCommands(tab: Page, node: TestNode): Promise<void> {
 /** Starts three nodes, and opens their console. `wrong` collects the errors of the page. */
 async function openConsole(scope: Scope) {
   const cluster = await startNodes(scope, { count: 3 });
-  const { host, port } = cluster.node(0);
-  const page = await startConsole({ host, port, user: '', password: '', isSecure: false }, 0);
-  atEnd(scope, () => page.stop());
-  // The library takes long to load, so a run without a browser does without it.
-  const { chromium } = await import('playwright-core');
-  const window = await chromium.launch({ executablePath: program!, args: ['--disable-background-networking'] });
-  atEnd(scope, () => window.close());
-  const tab = await window.newPage({ viewport: DESKTOP });
-  tab.setDefaultTimeout(DEADLINE_MS);
-  const wrong: string[] = [];
-  tab.on('pageerror', (error) => wrong.push(String(error)));
-  // The browser logs an error for each request that the console refuses.
-  tab.on('console', (line) => line.type() === 'error' && !/status of 400/.test(line.text()) && wrong.push(line.text()));
-  tab.on('dialog', (dialog) => {
-    wrong.push(`it ran what a key holds: ${dialog.message()}`);
-    void dialog.dismiss();
-  });
-  await tab.goto(page.url);
+  const { tab, wrong } = await openTab(scope, (await consoleOf(scope, cluster.node(0))).url);
   await says(tab, /All 3 nodes are up and every key has its copies/);
   return { cluster, node: cluster.node(0), tab, wrong };
 }

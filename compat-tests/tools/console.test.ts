@@ -142,7 +142,7 @@ interface ShownKey {
   type: string;
   size: number;
   context: string;
-  versions: { value: string; at: number; node: string; deadline: number }[];
+  versions: { value: string; digest: string; at: number; node: string; deadline: number }[];
 }
 
 test('versions are settled with the context that was shown, and who was faster loses nothing', async () => {
@@ -158,11 +158,13 @@ test('versions are settled with the context that was shown, and who was faster l
   assert.ok(Math.abs(found.versions[0].at - Date.now()) < 600_000);
 
   await redis.call('DSET', EVIL, '[hat]');
-  const settle = (value: string, { context }: ShownKey, deadline = 0) =>
-    ask<ShownKey>(page, 'settle', { ...key, value, context, deadline });
+  const settle = (value: string, { context, versions }: ShownKey) =>
+    ask<ShownKey>(page, 'settle', { ...key, chosen: { value }, context, digests: versions.map((v) => v.digest) });
   const both = await settle('[book, cup, pen]', found);
   assert.deepEqual(both.versions.map((v) => v.value).sort(), ['[book, cup, pen]', '[hat]']);
-  const one = await settle('all', both, Date.now() + 1_000_000);
+  await redis.pexpire(EVIL, 1_000_000);
+  assert.ok((await read()).versions[0].deadline > Date.now() + 900_000, 'a version shows the TTL that EXPIRE gave it');
+  const one = await settle('all', both);
   assert.deepEqual(
     one.versions.map((v) => v.value),
     ['all'],
@@ -350,11 +352,12 @@ test('users have the buttons for what they may do, and the server checks all the
     remove: false,
     settle: false,
     members: false,
+    select: false,
   });
   assert.equal((await ask<ShownKey>(page, 'read', { db: 0, key: 'k' })).versions[0].value, 'v');
   await assert.rejects(ask(page, 'change', { db: 0, key: 'k', change: { do: 'remove' } }), /NOPERM/);
-  const { refused } = await ask<{ refused: string[] }>(page, 'activity');
-  assert.match(refused.join(), /NOPERM.*slowlog/);
+  const { refused } = await ask<{ refused: { why: string }[] }>(page, 'activity');
+  assert.match(refused.map(({ why }) => why).join(), /NOPERM.*slowlog/);
   const sentence = await ask<{ allWell: { sentence: string } }>(page, 'overview', { after: 0 });
   assert.equal(sentence.allWell.sentence, 'The only node is up and has every key');
   await assert.rejects(consoleFor('reader', 'wrong'), /WRONGPASS/);

@@ -5,18 +5,18 @@
 import type { Reply } from '../client/connection.ts';
 import type { NodeStatus } from '../cluster/status-model.ts';
 import { gatherTop, type Top, type TopOptions } from '../top/gather.ts';
-import { ask, CLIENT_NAME, textOf } from './nodes.ts';
+import { ask, CLIENT_NAME, TYPED_NAME, textOf } from './nodes.ts';
 import type { Observer } from './observer.ts';
 import type { SentCommands } from './own-work.ts';
 
 /** This many entries are requested from each node's slow log. */
-const SLOW_COMMANDS = 64;
+const SLOW_COMMANDS = 1024;
 /** A list has at most this many rows. It keeps the slowest commands, or the busiest clients. */
 const ROWS = 500;
 /** A command is cut after this many characters. */
 const COMMAND_CHARS = 500;
 const TOP: TopOptions = { hotMs: 3000, sizesMs: 10_000, count: 20, separator: ':', depth: 1 };
-/** Matches the polling commands of the console and `gramme status`, even if their connection has no name. */
+/** Matches the polling commands of `gramme status`, whose connection has no name. */
 const LOOKS = /^(INFO (everything|events)|DYNAMO (RING|HINTS|GROUPS|GROUPS BORROWED|GROUPS CHANGE))$/;
 
 export interface SlowCommand {
@@ -56,15 +56,17 @@ export interface Activity {
   /** The number of all clients, including those that are not listed. The connections of consoles are not counted. */
   clientCount: number;
   errors: CountedError[];
-  /** The requests that failed, each with its reason. */
-  refused: string[];
+  /** The number of all nodes, of those that are up, and of those that have given their slow log and their clients. */
+  nodes: { all: number; up: number; slow: number; clients: number };
+  /** The requests that failed: the addresses of the nodes, and the error. */
+  refused: { addresses: string[]; why: string }[];
 }
 
 export async function activity(observer: Observer): Promise<Activity> {
   const { nodes, status } = observer;
   const up = status.nodes.filter((n) => n.up);
   const refused = new Map<string, string[]>();
-  const all = async <T>(command: string[], read: (reply: Reply, node: NodeStatus) => T[]): Promise<T[]> => {
+  const all = async <T>(command: string[], read: (reply: Reply, node: NodeStatus) => T[]): Promise<T[][]> => {
     const lists = await Promise.all(
       up.map(async (node) => {
         try {
@@ -72,32 +74,34 @@ export async function activity(observer: Observer): Promise<Activity> {
         } catch (error) {
           const why = error instanceof Error ? error.message : String(error);
           refused.set(why, [...(refused.get(why) ?? []), node.address]);
-          return [];
+          return null;
         }
       }),
     );
-    return lists.flat();
+    return lists.filter((list) => list !== null);
   };
-  const [slow, clients] = await Promise.all([
+  const [slowLogs, clientLists] = await Promise.all([
     all(['SLOWLOG', 'GET', String(SLOW_COMMANDS)], (reply, node) => slowCommands(reply, node, nodes.sent)),
     all(['CLIENT', 'LIST'], (reply, node) => clientList(textOf(reply), node.address)),
   ]);
+  const [slow, clients] = [slowLogs.flat(), clientLists.flat()];
   return {
+    nodes: { all: status.nodes.length, up: up.length, slow: slowLogs.length, clients: clientLists.length },
     events: observer.events().slice(0, ROWS),
     slow: slow.sort((a, b) => b.ms - a.ms).slice(0, ROWS),
     clients: clients.sort((a, b) => a.idle - b.idle || b.memory - a.memory).slice(0, ROWS),
     clientCount: clients.length,
     errors: errorCounts(observer).sort((a, b) => b.at - a.at || b.count - a.count),
-    refused: [...refused].map(([why, addresses]) => `${addresses.sort().join(', ')}: ${why}`),
+    refused: [...refused].map(([why, addresses]) => ({ addresses: [...new Set(addresses)].sort(), why })),
   };
 }
 
 function slowCommands(reply: Reply, { address: node, clockOffset }: NodeStatus, sent: SentCommands): SlowCommand[] {
   const isOwn = ([, at, micros, args, , name]: Reply[]) => {
-    if (name === CLIENT_NAME || LOOKS.test((args as string[]).join(' '))) return true;
-    // A command that another node has forwarded is logged without its client's name.
+    if (name === CLIENT_NAME || (!name && LOOKS.test((args as string[]).join(' ')))) return true;
+    // A forwarded command is logged without its client's name, and the console prepares the connection of a typed line.
     const beganAt = (Number(at) - clockOffset) * 1000 - Number(micros) / 1000;
-    return !name && sent.has(args as string[], beganAt);
+    return (!name || name === TYPED_NAME) && sent.has(args as string[], beganAt);
   };
   const others = textOf(((reply ?? []) as Reply[][]).filter((entry) => !isOwn(entry))) as Reply[][];
   return others.map(([, at, micros, args, client]) => ({

@@ -12,7 +12,7 @@ import { splitInline } from '../../resp/parser.ts';
 import { BoundedConnection } from '../client/bounded-connection.ts';
 import type { Words } from '../client/connection.ts';
 import { Refused } from './http.ts';
-import type { Nodes } from './nodes.ts';
+import { type Nodes, TYPED_NAME } from './nodes.ts';
 import type { OwnWork } from './own-work.ts';
 import { replyText } from './reply-text.ts';
 
@@ -68,6 +68,7 @@ function refusalOf(words: readonly string[]): string | null {
 
 /** The connection for one line. The commands that prepare it are the console's own work, but the line is not. */
 class LineConnection extends BoundedConnection {
+  readonly clientName = TYPED_NAME;
   private readonly ownWork: OwnWork;
 
   constructor(socket: Socket, ownWork: OwnWork) {

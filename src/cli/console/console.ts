@@ -2,17 +2,18 @@
 import { z } from 'zod';
 import type { Address } from '../client/node-options.ts';
 import { activity, topKeys } from './activity.ts';
+import { bytes, CHANGE, change, create, MAX_TTL_SECONDS, NEW_KEY } from './changes.ts';
 import { runLine } from './command-line.ts';
 import { readDocument, readFilter } from './documents.ts';
 import { type Answer, ConsoleServer, Refused } from './http.ts';
-import { aboutKeys, bytes, CHANGE, change, create, databases, NEW_KEY, pageOf, time } from './keys.ts';
+import { aboutKeys, pageOf } from './keys.ts';
 import { commitStep, previewStep } from './membership.ts';
 import { Nodes } from './nodes.ts';
 import { Observer } from './observer.ts';
 import { rightsOf } from './rights.ts';
 import { search } from './search.ts';
 import { MEASURES } from './series.ts';
-import { readKey, settle, whereIs } from './versions.ts';
+import { CHOICE, readKey, settle, whereIs } from './versions.ts';
 
 /** The page may ask about this many keys in one request. */
 const MAX_ASKED_KEYS = 200;
@@ -54,10 +55,10 @@ export async function startConsole(address: Address, port: number | null = null)
   const answers: Record<string, Answer> = {
     about: question(z.object({}), async () => ({
       rights: await rightsOf(await nodes.any('watch'), nodes.user),
-      databases: await databases(nodes),
+      maxTtlSeconds: MAX_TTL_SECONDS,
       measures: MEASURES,
     })),
-    overview: question(z.object({ after: time }), async ({ after }) => observer.overview(after)),
+    overview: question(z.object({ after: z.number().min(0) }), async ({ after }) => observer.overview(after)),
     search: question(z.object({ db, text: bytes, siblings: z.boolean(), cursor: z.string().regex(/^\d+$/) }), (q) =>
       search(nodes, q),
     ),
@@ -73,9 +74,9 @@ export async function startConsole(address: Address, port: number | null = null)
     document: question(z.object({ ...key, path: bytes }), (q) => readDocument(nodes, q.db, q.key, q.path)),
     filter: question(z.object(key), (q) => readFilter(nodes, q.db, q.key)),
     change: question(z.object({ ...key, change: CHANGE }), (q) => change(nodes, q.db, q.key, q.change)),
-    settle: question(z.object({ ...key, value: bytes, context: z.string(), deadline: time }), async (q) => {
-      await settle(nodes, q.db, q.key, q);
-      return readKey(observer, q.db, q.key);
+    settle: question(z.object({ ...key, ...CHOICE.shape }), async (q) => {
+      const saved = await settle(observer, q.db, q.key, q);
+      return { ...(await readKey(observer, q.db, q.key)), saved };
     }),
     where: question(z.object(key), (q) => whereIs(observer, q.db, q.key)),
     activity: question(z.object({}), () => activity(observer)),

@@ -7,6 +7,7 @@ import { BoundedConnection } from '../client/bounded-connection.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
 import { Refused } from './http.ts';
+import { GONE } from './keys.ts';
 import { ask, type Nodes } from './nodes.ts';
 
 /** A document that takes more bytes of memory than this is shown only part by part. */
@@ -33,7 +34,7 @@ export async function readDocument(nodes: Nodes, db: number, key: string, path: 
   const readBeginning = async (...command: string[]) => {
     const over = (socket: Socket) => new BoundedConnection(socket);
     const { value, isCut } = await nodes.alone(nodes.entry, db, over, (own) => own.send(READ_MS, command));
-    if (value.kind === 'nil') throw new Refused('the key is gone');
+    if (value.kind === 'nil') throw new Refused(GONE);
     if (value.kind === 'error') throw new Refused(value.text);
     const texts = (value.kind === 'array' ? value.items : [value]).flatMap((x) => ('text' in x ? x.text : []));
     return { texts, isCut };

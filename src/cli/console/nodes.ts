@@ -17,6 +17,8 @@ const NOT_READY = /\b(LOADING|CLUSTERDOWN)\b/;
 
 /** The name of the console's connections in `CLIENT LIST`. */
 export const CLIENT_NAME = 'gramme-console';
+/** The name of a connection that runs a typed line, which is the user's work and not the console's. */
+export const TYPED_NAME = 'gramme-console-command';
 /** How long a node has for each answer, in ms. */
 export const ANSWER_MS = 5000;
 
@@ -31,6 +33,8 @@ export const ask = (node: Asked, ...args: Words[]): Promise<Reply> => node.ask(A
 
 /** A connection whose strings have one character per byte. `ask` rejects if the node replies with an error. */
 interface Asked {
+  /** The connection's name in `CLIENT LIST`, if that is not `CLIENT_NAME`. */
+  readonly clientName?: string;
   ask(timeoutMs: number, ...args: Words[]): Promise<Reply>;
   close(): void;
 }
@@ -111,7 +115,7 @@ export class Nodes {
       // A user without a password must log in too, or the connection would have the rights of the default user.
       if (login.join('') !== '') await ask(node, 'AUTH', login.map(bytesOf));
       // Some users may not set a name, and the console works without one.
-      await ask(node, 'CLIENT', 'SETNAME', CLIENT_NAME).catch(() => null);
+      await ask(node, 'CLIENT', 'SETNAME', node.clientName ?? CLIENT_NAME).catch(() => null);
       await askForAllKeys({ call: (...args) => ask(node, ...args) });
       return node;
     } catch (error) {

@@ -50,7 +50,11 @@ export interface Overview
   allWell: AllWell;
   ring: Drawn;
   nodes: ListedNode[];
-  keys: number;
+  /** The number of keys, or null if no member answers. It is an estimate unless `isExact` is true. */
+  keys: number | null;
+  isExact: boolean;
+  /** The databases in which some node has keys. */
+  databases: number[];
   samples: Sample[];
   /** The key groups, with their prefixes written as in the configuration. The field is absent without groups. */
   groups?: ListedGroup[];
@@ -170,7 +174,7 @@ export class Observer {
     this.keyGroups = keyGroupsOf(status.groups ?? []);
     const addresses = (isUp: boolean) => status.nodes.filter((n) => n.up === isUp).map((n) => n.address);
     this.nodes.learn(addresses(true), addresses(false));
-    this.series.add(now, status.nodes, answered, status.n);
+    this.series.add(now, status.nodes, answered, status.partitions);
     if (status.moving === 0) this.transfer = null;
     else if (this.transfer === null || status.moving > this.transfer.moving)
       this.transfer = { at: now, moving: status.moving };
@@ -199,7 +203,7 @@ export class Observer {
       sites: undefined,
     };
     this.last = { ...this.last, status: { ...status, nodes, up: 0, ok: false, ...unknown } };
-    this.series.add(Date.now(), nodes, new Map(), status.n);
+    this.series.add(Date.now(), nodes, new Map(), status.partitions);
   }
 
   /** Estimates the seconds until the transfer ends, from the partitions that have arrived. Returns null if unknown. */
@@ -250,11 +254,18 @@ export class Observer {
       ring: drawRing({ nodes, partitions, moving, secondsLeft }),
       nodes,
       keys: this.series.keys,
+      isExact: moving === 0 && nodes.every((n) => !n.member || (n.up && n.strays === 0)),
+      databases: this.databases(),
       ...{ moving, partitions, layout, site, sites, waits, singleCoordinator, sentinelMaster },
       groups: status.groups?.map((group) => ({ ...group, prefixes: group.prefixes.map(prefixWord) })),
       groupChange: status.groupChange && groupChangeWords(status.groupChange),
       samples: this.series.since(after),
     };
+  }
+
+  private databases(): number[] {
+    const fields = this.status.nodes.flatMap(({ id }) => Object.keys(this.info.get(id) ?? {}));
+    return [...new Set(fields.filter((name) => /^db\d+$/.test(name)))].map((name) => Number(name.slice(2)));
   }
 
   private seenNode(n: ListedNode, silent: unknown, at: number): SeenNode {

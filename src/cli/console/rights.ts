@@ -15,6 +15,8 @@ export interface Rights {
   settle: boolean;
   /** True if the user may change the cluster's membership. */
   members: boolean;
+  /** True if the user may use other databases than 0. */
+  select: boolean;
 }
 
 export async function rightsOf(node: ToolConnection, user: string): Promise<Rights> {
@@ -28,15 +30,16 @@ export async function rightsOf(node: ToolConnection, user: string): Promise<Righ
       return tried(node, command);
     }
   };
-  const [set, hset, documents, remove, settle, members] = await Promise.all([
+  const [set, hset, documents, remove, settle, members, select] = await Promise.all([
     may('SET', key, 'x', 'XX'),
     may('HDEL', key, 'x'),
     may('JSON.SET', key, '$', '0', 'XX'),
     may('UNLINK', key),
     may('DSET', key, 'x', 'CONTEXT', 'none'),
     may('DYNAMO', 'PLAN', 'REMOVE', 'none'),
+    may('SELECT', '0'),
   ]);
-  return { user, write: set && hset, documents, remove, settle, members };
+  return { user, write: set && hset, documents, remove, settle, members, select };
 }
 
 /** Finds out whether the user may run a command by running it. This serves users who may not run `ACL DRYRUN`. */

@@ -13,8 +13,8 @@ export const MEASURES = ['commands', 'p50', 'p99', 'memory', 'keys', 'traffic', 
 export interface Sample {
   /** When the sample was taken, in ms since 1970. */
   at: number;
-  /** The number of keys in the whole cluster, without counting copies. */
-  keys: number;
+  /** The number of keys in the whole cluster, without counting copies. It is null if no member answers. */
+  keys: number | null;
   /**
    * The value of each measure, by node id. The latencies are null for an idle node, and `disk` is null for a node
    * without a disk. A node that did not answer is absent.
@@ -44,10 +44,15 @@ export class Series {
   /**
    * Adds a sample, and drops those that are too old.
    * @param info each node's `INFO`, without the console's own commands
-   * @param n the number of replicas of each key
+   * @param partitions the number of the ring's partitions
    */
-  add(now: number, nodes: readonly NodeStatus[], info: ReadonlyMap<string, Record<string, string>>, n: number): void {
-    const sample: Sample = { at: now, keys: keysOf(nodes, n), nodes: {} };
+  add(
+    now: number,
+    nodes: readonly NodeStatus[],
+    info: ReadonlyMap<string, Record<string, string>>,
+    partitions: number,
+  ): void {
+    const sample: Sample = { at: now, keys: keysOf(nodes, partitions), nodes: {} };
     for (const node of nodes) {
       const about = info.get(node.id);
       if (!node.up || about === undefined) this.last.delete(node.id);
@@ -91,8 +96,8 @@ export class Series {
   }
 
   /** The number of keys in the cluster, as of the latest sample. */
-  get keys(): number {
-    return this.samples.at(-1)?.keys ?? 0;
+  get keys(): number | null {
+    return this.samples.at(-1)?.keys ?? null;
   }
 
   /** Returns the commands a second that other clients than the console have sent to a node lately. */
@@ -107,9 +112,8 @@ export class Series {
 }
 
 /** Estimates the number of distinct keys from the nodes that answer, which hold a known share of all copies. */
-export function keysOf(nodes: readonly NodeStatus[], n: number): number {
+function keysOf(nodes: readonly NodeStatus[], partitions: number): number | null {
   const up = nodes.filter((x) => x.up && x.member);
-  const share = up.reduce((sum, x) => sum + x.share, 0);
-  const copies = Math.min(n, nodes.filter((x) => x.member).length);
-  return share === 0 ? 0 : Math.round(up.reduce((sum, x) => sum + x.keys, 0) / (copies * share));
+  const held = up.reduce((sum, x) => sum + x.replicas, 0);
+  return held === 0 ? null : Math.round((up.reduce((sum, x) => sum + x.keys, 0) * partitions) / held);
 }

@@ -1,22 +1,32 @@
 /**
  * Reads and resolves the siblings of a string for the console. DGET fetches the siblings, which are shown with their
- * writers. DSET then writes with exactly the context that the page showed, so that no value is overwritten that the
- * user has not seen.
+ * writers. DSET then replaces only the values that the page showed, so that none is overwritten that the user has not
+ * seen.
  */
-import type { Reply } from '../client/connection.ts';
+import { z } from 'zod';
+import type { Reply, ToolConnection } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
 import { ROLES, stateNameOf } from '../cluster/explain.ts';
-import { aboutKey, type FoundKey, sizeOf } from './keys.ts';
-import { ask, type Nodes } from './nodes.ts';
+import { bytes, CHANGED } from './changes.ts';
+import { Refused } from './http.ts';
+import { aboutKey, digestOf, type FoundKey, GONE, sizeOf } from './keys.ts';
+import { ANSWER_MS, ask } from './nodes.ts';
 import type { Observer } from './observer.ts';
 
 /** A string whose versions together have more bytes than this is shown only in part, and can't be edited. */
 const WHOLE_BYTES = 2 * 1024 * 1024;
 const PART_BYTES = 64 * 1024;
+/** The siblings of a string that takes more memory than this are not read, because that would delay other clients. */
+const READ_BYTES = 32 * 1024 * 1024;
+/** A value is saved at most this often while other clients renew the TTL of the value that it replaces. */
+const MAX_SAVES = 5;
 
 export interface Version {
+  /** The value, or its beginning. `size` and `digest` are those of the whole value. */
   value: string;
-  /** When the version was written, in ms since 1970. It is 0 for a value that is too long to be read whole. */
+  size: number;
+  digest: string;
+  /** When the version was written, in ms since 1970. It is 0 if the versions were not read. */
   at: number;
   /** The address of the node that accepted the write, or '' if that node is no longer known. */
   node: string;
@@ -28,30 +38,36 @@ export interface ShownKey extends FoundKey {
   group: string;
   /** The length of a string in bytes, or the number of items of a collection. */
   size: number;
-  /** The versions of a string, the latest first. A string that is too long has only its beginning here. */
+  /** The versions of a string, the latest first. */
   versions: Version[];
-  /** The causal context of the versions, or '' if they can't be resolved here. */
+  /** The causal context of the versions. It is '' if they were not read, and `versions` has only what GET shows. */
   context: string;
 }
-
-/** The value that the user has chosen, with the context and the expiry time that the page showed. */
-type Choice = { value: string; context: string; deadline: number };
 
 export async function readKey(observer: Observer, db: number, key: string): Promise<ShownKey> {
   const node = await observer.nodes.database(db);
   const about = { ...(await aboutKey(node, key)), group: observer.groupOf(key) };
   const size = await sizeOf(node, about);
   if (about.type !== 'string') return { ...about, size, versions: [], context: '' };
-  if (Math.max(size, about.bytes ?? 0) > WHOLE_BYTES) {
+  if (Math.max(size, about.bytes ?? 0) > READ_BYTES) {
     const value = String(await ask(node, 'GETRANGE', key, '0', String(PART_BYTES - 1)));
-    return { ...about, size, versions: [{ value, at: 0, node: '', deadline: about.deadline }], context: '' };
+    const versions = [{ value, size, digest: '', at: 0, node: '', deadline: about.deadline }];
+    return { ...about, size, versions, context: '' };
   }
+  const { context, versions } = await readVersions(observer, node, key);
+  if (versions.reduce((sum, version) => sum + version.size, 0) > WHOLE_BYTES)
+    for (const version of versions) version.value = version.value.slice(0, PART_BYTES);
+  return { ...about, type: versions.length === 0 ? 'none' : about.type, size, context, versions };
+}
+
+async function readVersions(observer: Observer, node: ToolConnection, key: string) {
   const [context, values, dots] = (await ask(node, 'DGET', key, 'WITHDOTS')) as [string, string[], Reply[][]];
   const versions = values.map((value, i): Version => {
     const [actor, at, deadline] = dots[i];
-    return { value, at: Number(at), node: writerOf(observer, String(actor)), deadline: Number(deadline) };
+    const written = { at: Number(at), node: writerOf(observer, String(actor)), deadline: Number(deadline) };
+    return { value, size: value.length, digest: digestOf(value), ...written };
   });
-  return { ...about, size, context, versions };
+  return { context, versions };
 }
 
 /** Returns the address of the node that writes as this actor, or '' if no known node does. */
@@ -59,19 +75,54 @@ function writerOf({ status, info }: Observer, actor: string): string {
   return status.nodes.find((n) => info.get(n.id)?.['actor'] === actor)?.address ?? '';
 }
 
+/** The user's choice: a new value, or one of the versions. `context` and `digests` describe what the page showed. */
+export const CHOICE = z.object({
+  chosen: z.union([z.object({ value: bytes }), z.object({ digest: z.string(), at: z.number() })]),
+  context: z.string(),
+  digests: z.array(z.string()),
+});
+
 /**
- * Replaces the siblings that the context covers with one value, and keeps the expiry time that the page showed. The key
- * has several siblings afterwards if another client has written meanwhile.
+ * Replaces the versions that the page showed with one value, and resolves with the digest of that value. A new value
+ * gets the key's present TTL, and a version keeps its own. The key has several siblings afterwards if another client has
+ * written meanwhile.
  */
 export async function settle(
-  nodes: Nodes,
+  observer: Observer,
   db: number,
   key: string,
-  { value, context, deadline }: Choice,
-): Promise<void> {
-  const node = await nodes.database(db);
-  const left = deadline === 0 ? [] : ['PX', String(Math.max(1, deadline - Date.now()))];
-  await ask(node, 'DSET', key, value, context === '' ? [] : ['CONTEXT', context], left);
+  { chosen, context, digests }: z.infer<typeof CHOICE>,
+): Promise<string> {
+  const node = await observer.nodes.database(db);
+  if ((await ask(node, 'TYPE', key)) !== 'string') throw new Refused(GONE);
+  let present = await readVersions(observer, node, key);
+  if (present.versions.length === 0) throw new Refused(GONE);
+  const same = 'digest' in chosen ? present.versions.filter(({ digest }) => digest === chosen.digest) : [];
+  const kept = 'digest' in chosen ? (same.find(({ at }) => at === chosen.at) ?? same[0]) : undefined;
+  const value = 'value' in chosen ? chosen.value : kept?.value;
+  if (value === undefined) throw new Refused(CHANGED);
+  const digest = digestOf(value);
+  const seen = new Set([...digests, digest]);
+  // A change of the TTL writes the value anew, so the page's context may not cover a value that the page showed.
+  const isAllSeen = () => present.versions.every((version) => seen.has(version.digest));
+  let { deadline } = kept ?? present.versions[0];
+  for (let saves = 0; saves < MAX_SAVES; saves++) {
+    const ttl = ttlOptions(observer, deadline, present.versions[0].deadline);
+    await ask(node, 'DSET', key, value, 'CONTEXT', isAllSeen() ? present.context : context, ttl);
+    present = await readVersions(observer, node, key);
+    if (present.versions.length < 2 || !isAllSeen()) break;
+    deadline = present.versions[0].deadline;
+  }
+  return digest;
+}
+
+/** Returns the options of DSET that give a value this expiry time, where the key has `keyDeadline` at present. */
+function ttlOptions({ status, nodes }: Observer, deadline: number, keyDeadline: number): string[] {
+  const clockOffset = status.nodes.find((n) => n.address === nodes.entry)?.clockOffset ?? 0;
+  const leftMs = Math.round(deadline - Date.now() - 1000 * clockOffset);
+  // If the key expired just before the write, KEEPTTL would bring it back for ever.
+  if (deadline === keyDeadline && (deadline === 0 || leftMs > ANSWER_MS)) return ['KEEPTTL'];
+  return deadline === 0 ? [] : ['PX', String(Math.max(1, leftMs))];
 }
 
 /** Returns the nodes that hold a key, as `gramme explain` reports them. */

@@ -1,6 +1,7 @@
 // The console's view of the events, slow commands, clients and errors of all nodes.
 import { api } from './api.js';
 import { el, show, table } from './dom.js';
+import { sentenceOf } from './errors.js';
 import { count, moment, size, span } from './words.js';
 
 const LOOK_MS = 5000;
@@ -12,10 +13,10 @@ export function showActivity(section) {
   parts = { events: el('div'), slow: el('div'), clients: el('div'), errors: el('div'), refused: el('div') };
   section.append(
     parts.refused,
-    el('section', { class: 'card' }, el('h2', {}, 'Events'), parts.events),
+    el('section', { class: 'card events' }, el('h2', {}, 'Events'), parts.events),
     el('section', { class: 'card' }, el('h2', {}, 'Slow commands'), parts.slow),
     el('section', { class: 'card' }, el('h2', {}, 'Clients'), parts.clients),
-    el('section', { class: 'card' }, el('h2', {}, 'Errors'), parts.errors),
+    el('section', { class: 'card errors' }, el('h2', {}, 'Errors'), parts.errors),
   );
   const lookAgain = async () => {
     if (!section.hidden && !document.hidden && getSelection()?.isCollapsed !== false) await look();
@@ -30,30 +31,42 @@ const row = (contents) => el('tr', {}, contents.map(cell));
 /** Creates a right-aligned table cell. */
 const n = (text) => el('td', { class: 'n' }, text);
 
+const muted = (text) => el('p', { class: 'muted' }, text);
+
+/** Returns a sentence about what `answered` of the nodes have reported, which claims nothing of the others. */
+function reported(sentence, answered, { all }) {
+  if (answered === 0) return muted('This is not known, because no node could be asked.');
+  return muted(
+    answered < all ? `${sentence}, on the ${answered} of ${all} nodes that could be asked.` : `${sentence}.`,
+  );
+}
+
 async function look() {
   try {
-    const { events, slow, clients, clientCount, errors, refused } = await api('activity');
+    const { events, slow, clients, clientCount, errors, refused, nodes } = await api('activity');
     show(parts.refused, refused, () =>
       refused.length === 0
         ? null
         : el(
             'div',
             { class: 'notice late' },
-            refused.map((why) => el('p', {}, `Could not be asked: ${why}`)),
+            refused.map(({ addresses, why }) =>
+              el('p', {}, `${addresses.join(', ')} could not be asked. ${sentenceOf(why)}`),
+            ),
           ),
     );
-    show(parts.events, events, () =>
+    show(parts.events, [events, nodes], () =>
       events.length === 0
-        ? el('p', { class: 'muted' }, 'No node reports an event.')
+        ? reported('There has been no event', nodes.up, nodes)
         : table(
             'Events',
             ['When', 'Kind', 'What'],
             events.map((e) => row([moment(e.at), e.kind, e.text])),
           ),
     );
-    show(parts.slow, slow, () =>
+    show(parts.slow, [slow, nodes], () =>
       slow.length === 0
-        ? el('p', { class: 'muted' }, 'No command has been slow. (`slowlog-log-slower-than` says what that means.)')
+        ? reported('No command has been slow, as slowlog-log-slower-than defines it', nodes.slow, nodes)
         : table(
             'Slow commands',
             ['#Took', 'Command', 'When', 'Node', 'Client'],
@@ -68,12 +81,9 @@ async function look() {
             ),
           ),
     );
-    show(parts.clients, clients, () => [
-      el(
-        'p',
-        { class: 'muted' },
-        `${count(clientCount)} connected beside the console${clientCount > clients.length ? `; the ${count(clients.length)} that were busy last` : ''}`,
-      ),
+    show(parts.clients, [clients, clientCount, nodes], () => [
+      reported(`${count(clientCount)} connected beside the console`, nodes.clients, nodes),
+      clientCount > clients.length ? muted(`These are the ${count(clients.length)} that were busy last.`) : null,
       clients.length === 0
         ? null
         : table(
@@ -93,9 +103,9 @@ async function look() {
             ),
           ),
     ]);
-    show(parts.errors, errors, () =>
+    show(parts.errors, [errors, nodes], () =>
       errors.length === 0
-        ? el('p', { class: 'muted' }, 'No command has ended with an error.')
+        ? reported('No command has ended with an error', nodes.up, nodes)
         : table(
             'Errors',
             ['Error', '#Times', 'Last', 'Node'],

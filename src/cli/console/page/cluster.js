@@ -35,7 +35,7 @@ export function showCluster(section, state) {
   if (overview === null) return;
   parts ??= build(section, about.rights);
   show(parts.ring, overview.ring, drawn);
-  parts.facts.textContent = `${count(overview.keys)} ${overview.keys === 1 ? 'key' : 'keys'}, ${count(overview.partitions)} partitions, layout ${overview.layout}`;
+  parts.facts.textContent = `${keysOf(overview)}, ${count(overview.partitions)} partitions, layout ${overview.layout}`;
   if (parts.join) parts.join.hidden = !overview.nodes.some(isWaiting);
   showNodes(overview.nodes, about.rights, overview.moving > 0);
   const table = parts.body.parentElement;
@@ -65,6 +65,11 @@ export function showCluster(section, state) {
     waits.map(({ what, advice }) => el('li', {}, what, el('div', { class: 'muted' }, advice))),
   );
   showCharts(parts.charts, state);
+}
+
+function keysOf({ keys, isExact }) {
+  if (keys === null) return 'An unknown number of keys';
+  return `${isExact ? '' : 'About '}${count(keys)} ${keys === 1 ? 'key' : 'keys'}`;
 }
 
 function groupRow({ name, prefixes, state, hasMajority, coordinator, voters, term }) {
@@ -109,6 +114,9 @@ function build(section, rights) {
         ),
       )
     : null;
+  const withheld = rights.members
+    ? null
+    : el('p', { class: 'muted' }, `The user ${rights.user} may not change the members, so those buttons are missing.`);
   const sitesTitle = el('h2', {});
   const sitesList = table('Other sites', SITE_HEAD, []);
   const sites = el('div', { class: 'sites' }, sitesTitle, sitesList);
@@ -125,7 +133,7 @@ function build(section, rights) {
       'div',
       { class: 'split' },
       el('section', { class: 'card', 'aria-label': 'The ring' }, ring, facts),
-      el('section', { class: 'card' }, el('h2', {}, 'Nodes'), list, coordinator, master, join, sites),
+      el('section', { class: 'card' }, el('h2', {}, 'Nodes'), list, coordinator, master, join, withheld, sites),
     ),
     groups,
     waits,
@@ -245,8 +253,13 @@ const EXPLAINED = {
     'Only for a node that will never come back: the writes that only this node holds are lost. A node that is only down catches up by itself.',
 };
 
-const FEWER_COPIES =
-  'No node takes its place. With fewer members than cluster-n, every key has fewer copies, so consider replacing it instead.';
+/** Returns a warning if the keys would have fewer copies after a plan. */
+function fewerCopies({ nodes, partitions }) {
+  const copies = (when) => Math.round(nodes.reduce((sum, n) => sum + n[when], 0) / partitions);
+  if (copies('after') >= copies('before')) return null;
+  const words = `Every key would have fewer copies, ${copies('after')} instead of ${copies('before')}, because no node takes its place. Consider adding a node first.`;
+  return el('p', { class: 'problem' }, words);
+}
 
 /** Shows what a step would move, together with a button that commits the step. */
 async function preview(step, title, changed = false) {
@@ -289,7 +302,7 @@ async function preview(step, title, changed = false) {
           ? `Nothing has to be fetched. ${EXPLAINED[step.kind]}`
           : `${count(plan.copies)} copies of partitions would be fetched by their new replicas. ${EXPLAINED[step.kind]}`,
       ),
-      step.kind === 'remove' && !isReplacement ? el('p', { class: 'problem' }, FEWER_COPIES) : null,
+      fewerCopies(plan),
       plan.warning ? el('p', { class: 'problem' }, plan.warning) : null,
       table('What would move', ['Node', 'Change', '#Partitions', '#Fetches', '#Hands off'], rows),
     ],

@@ -1,7 +1,8 @@
 // Shows hashes, lists, sets, sorted sets and streams, one page of items at a time.
 import { api } from './api.js';
 import { ask, el, fragment, table } from './dom.js';
-import { bytesOf, count, formattedJson, fromHex, hexOf, nameOf, size, textOf } from './words.js';
+import { valueBox } from './editor.js';
+import { bytesOf, count, formattedJson, nameOf, shortName, size, textOf } from './words.js';
 
 /** A search that finds no item pauses after this many requests, until the user asks for more. */
 export const MOST_STEPS = 15;
@@ -16,7 +17,14 @@ const TYPES = {
     add: 'set-field',
     label: 'Add a field …',
   },
-  set: { head: ['Member'], filter: true, remove: 'remove-member', add: 'add-member', label: 'Add a member …' },
+  set: {
+    head: ['Member'],
+    filter: true,
+    edit: 'set-member',
+    remove: 'remove-member',
+    add: 'set-member',
+    label: 'Add a member …',
+  },
   zset: {
     head: ['Member', '#Score'],
     filter: true,
@@ -25,7 +33,13 @@ const TYPES = {
     add: 'set-score',
     label: 'Add a member …',
   },
-  list: { head: ['#Index', 'Element'], edit: 'set-element', add: 'add-element', label: 'Add at the end …' },
+  list: {
+    head: ['#Index', 'Element'],
+    edit: 'set-element',
+    remove: 'remove-element',
+    add: 'add-element',
+    label: 'Add at the end …',
+  },
   stream: { head: ['Id', 'Fields'], remove: 'remove-entry' },
 };
 
@@ -38,12 +52,14 @@ export function showCollection(section, shown) {
   const type = TYPES[shown.type];
   let from = '';
   let match = '';
+  /** Counts the searches, so that a late response to an earlier one can be ignored. */
+  let searches = 0;
   const list = table('Content', [...type.head, ''], []);
   const body = list.querySelector('tbody');
   const status = el('p', { class: 'muted', role: 'status' });
   const next = el('button', { type: 'button', onclick: () => more() }, 'Show more');
   const more = async () => {
-    const asked = match;
+    const search = searches;
     next.hidden = true;
     status.textContent = 'Reading …';
     try {
@@ -51,7 +67,7 @@ export function showCollection(section, shown) {
       // Each request scans only a small part of the collection, so a rare name takes many requests.
       for (let steps = 0; steps < MOST_STEPS; steps++) {
         page = await api('page', { db: shown.db, key: shown.key, match: bytesOf(match), from });
-        if (asked !== match) return;
+        if (search !== searches) return;
         from = page.next;
         if (page.items.length > 0 || from === '') break;
       }
@@ -65,6 +81,7 @@ export function showCollection(section, shown) {
           : `${count(n)} shown`;
       next.hidden = from === '';
     } catch (error) {
+      if (search !== searches) return;
       status.textContent = error.message;
       next.hidden = false;
     }
@@ -72,6 +89,7 @@ export function showCollection(section, shown) {
   const filter = el('input', { type: 'search', id: 'filter', placeholder: 'all', spellcheck: 'false' });
   const find = (event) => {
     event.preventDefault();
+    searches++;
     match = filter.value;
     from = '';
     body.replaceChildren();
@@ -80,7 +98,7 @@ export function showCollection(section, shown) {
   section.append(
     el(
       'section',
-      { class: 'card' },
+      { class: 'card items' },
       type.filter
         ? el(
             'form',
@@ -112,7 +130,7 @@ function cell(bytes, cut) {
     'td',
     {},
     el('div', { class: 'value' }, shown),
-    cut > 0 ? el('p', { class: 'muted' }, `and ${size(cut)} more`) : null,
+    cut > 0 ? el('p', { class: 'muted' }, `and ${size(cut)} more: too large to be edited here`) : null,
   );
 }
 
@@ -122,34 +140,23 @@ function row(shown, type, item) {
     if (!isNumber(i)) return cell(bytes, i === type.head.length - 1 ? item.cut : 0);
     return el('td', { class: 'n' }, bytes);
   });
-  const name = nameOf(item.name);
+  const name = shortName(item.name);
   const button = (label, kind, onclick) =>
     el('button', { type: 'button', class: kind, 'aria-label': `${label} ${name}`, onclick }, label);
-  const buttons =
-    !shown.rights.write || item.cut > 0
-      ? []
-      : [
-          type.edit ? button('Edit', 'small', () => edit(shown, type, item)) : null,
-          type.remove ? button('Remove', 'small danger', () => remove(shown, type, item)) : null,
-        ];
+  const buttons = !shown.rights.write
+    ? []
+    : [
+        type.edit && item.cut === 0 ? button('Edit', 'small', () => edit(shown, type, item)) : null,
+        type.remove ? button('Remove', 'small danger', () => remove(shown, type, item)) : null,
+      ];
   return el('tr', {}, cells, el('td', { class: 'actions' }, buttons));
 }
 
-/** Creates a text area for a value, and a function that converts the area's text back into bytes. */
-function box(id, bytes) {
-  const text = textOf(bytes);
-  const input = el('textarea', {
-    id,
-    rows: Math.min(12, (text ?? '').split('\n').length + 1),
-    spellcheck: 'false',
-    value: text ?? hexOf(bytes),
-  });
-  const read = () => {
-    const value = text === null ? fromHex(input.value) : bytesOf(input.value);
-    if (value === null) throw new Error('These are not pairs of hex digits.');
-    return value;
-  };
-  return { input, read, note: text === null ? ' (hex)' : '' };
+/** Creates the field for a column of an item. A score has one line, so that Enter saves it. */
+function box(id, column, bytes) {
+  if (column !== '#Score') return valueBox(id, column, bytes);
+  const input = el('input', { id, inputmode: 'decimal', autocomplete: 'off', value: bytes });
+  return { label: el('label', { for: id }, 'Score'), input, read: () => bytesOf(input.value.trim()) };
 }
 
 /** Creates a dialog's action, which sends the change that `readChange` returns and then shows the key again. */
@@ -162,36 +169,26 @@ function changeAction(shown, label, kind, readChange) {
 }
 
 function edit(shown, type, item) {
-  const { input, read, note } = box('item', item.value);
-  const readChange = () => ({ do: type.edit, name: item.name, value: read(), old: item.value });
-  ask(
-    `Change ${nameOf(item.name)}`,
-    [el('label', { for: 'item' }, `${type.head[1].replace('#', '')}${note}`), input],
-    [changeAction(shown, 'Save', 'main', readChange)],
-  );
+  const old = item.value ?? item.name;
+  const { label, input, read } = box('item', type.head.at(-1), old);
+  const readChange = () => ({ do: type.edit, name: item.name, value: read(), old });
+  ask(`Change ${shortName(item.name)}`, [label, input], [changeAction(shown, 'Save', 'main', readChange)]);
 }
 
 function add(shown, type) {
-  const isElement = type.add === 'add-element';
-  const hasValue = type.head.length > 1;
-  const name = isElement ? null : box('item-name', '');
-  const value = hasValue ? box('item', '') : null;
-  const label = (text) => text.replace('#', '');
-  const readChange = () => {
-    const what = { do: type.add, name: name?.read(), value: value?.read() };
-    return type.add === 'set-field' ? { ...what, old: null } : what;
-  };
+  const hasName = type.head.length > 1 && type.add !== 'add-element';
+  const name = hasName ? box('item-name', type.head[0], '') : null;
+  const value = box('item', type.head.at(-1), '');
+  const readChange = () => ({ do: type.add, name: name?.read(), value: value.read(), old: null });
   ask(
     type.label.replace(' …', ''),
-    [
-      name === null ? null : [el('label', { for: 'item-name' }, label(type.head[0])), name.input],
-      value === null ? null : [el('label', { for: 'item' }, label(type.head[1])), value.input],
-    ],
+    [name?.label, name?.input, value.label, value.input],
     [changeAction(shown, 'Add', 'main', readChange)],
   );
 }
 
-function remove(shown, type, item) {
-  const action = changeAction(shown, 'Remove', 'danger', () => ({ do: type.remove, name: item.name }));
-  ask(`Remove ${nameOf(item.name).slice(0, 200)}?`, [], [action]);
+function remove(shown, type, { name, value, digest }) {
+  const action = changeAction(shown, 'Remove', 'danger', () => ({ do: type.remove, name, old: value, digest }));
+  const what = shown.type === 'list' ? `element ${name}, ${shortName(value)}` : shortName(name);
+  ask(`Remove ${what}?`, [], [action]);
 }

@@ -1,4 +1,5 @@
 // Builds DOM elements without parsing HTML, so that data from keys, nodes and clients is always treated as text.
+import { count } from './words.js';
 
 /**
  * Creates an element.
@@ -65,7 +66,7 @@ export function copyable(text) {
 }
 
 /**
- * Opens a dialog, which the Escape key closes.
+ * Opens a dialog. The Escape key closes it, and the Enter key in a one-line field runs its first action.
  * @param {string} title
  * @param {any[]} content
  * @param {{label: string, kind?: string, run: () => Promise<any>}[]} actions an action closes the dialog when it
@@ -100,9 +101,24 @@ export function ask(title, content, actions) {
     problem,
     el('p', { class: 'buttons' }, buttons, cancel),
   );
+  dialog.addEventListener('keydown', (event) => {
+    if (event.key !== 'Enter' || event.isComposing || event.target.tagName !== 'INPUT') return;
+    event.preventDefault();
+    buttons[0].click();
+  });
   dialog.addEventListener('close', () => dialog.remove());
   document.body.append(dialog);
   dialog.showModal();
+}
+
+/** Creates a field for a TTL. `read` returns its seconds, or 0 if it may be empty and is, and throws for anything else. */
+export function secondsField(attributes, max) {
+  const input = el('input', { type: 'number', min: 1, max, step: 1, ...attributes });
+  const read = () => {
+    if (!input.checkValidity()) throw new Error(`Give a whole number of seconds from 1 to ${count(max)}.`);
+    return Number(input.value);
+  };
+  return { input, read };
 }
 
 /**

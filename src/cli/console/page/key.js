@@ -3,9 +3,9 @@ import { api } from './api.js';
 import { showFilter } from './bloom.js';
 import { showCollection } from './collection.js';
 import { showDocument } from './document.js';
-import { ask, el, fragment, table } from './dom.js';
+import { ask, el, fragment, secondsField, table } from './dom.js';
 import { showString } from './string.js';
-import { count, DOCUMENT, FILTER, lasts, moment, shortName, size, typeName } from './words.js';
+import { count, DOCUMENT, FILTER, lastsExactly, moment, secondsUntil, shortName, size, typeName } from './words.js';
 
 /** Identifies the key that is shown, so that a late response for another key can be ignored. */
 let current = null;
@@ -14,7 +14,8 @@ const ITEMS = { hash: 'fields', set: 'members', zset: 'members', list: 'elements
 const TYPES = { zset: 'sorted set' };
 
 export async function showKey(section, state, db, key) {
-  const name = JSON.stringify([db, key]);
+  // The key is read again after a typed command, because the command may have changed it.
+  const name = JSON.stringify([db, key, state.linesRun]);
   if (current === name && section.shownFacts === name) return;
   current = name;
   section.shownFacts = name;
@@ -33,7 +34,7 @@ export async function showKey(section, state, db, key) {
 /** @param {{section: any, state: any, db: number, key: string}} place */
 function render(place, found) {
   const { section, state, db, key } = place;
-  const { rights } = state.about;
+  const { rights, maxTtlSeconds } = state.about;
   // This event lets the list of keys update the key's row.
   section.dispatchEvent(new CustomEvent('keyread', { detail: { db, key, found } }));
   const again = async () => {
@@ -51,14 +52,17 @@ function render(place, found) {
     TYPES[found.type] ?? typeName(found.type),
     found.type === 'string' ? size(found.size) : items,
     found.bytes === null ? null : `${size(found.bytes)} of memory`,
-    lasts(found.deadline),
+    lastsExactly(found.deadline),
     found.group ? `in the group ${found.group} (linearizable)` : null,
+    `read at ${moment(Date.now())}`,
   ];
   const whereabouts = el('div', { 'aria-live': 'polite' });
   const buttons = [
     el('button', { type: 'button', onclick: again }, 'Read again'),
     el('button', { type: 'button', onclick: () => locate(whereabouts, db, key) }, 'Where is it?'),
-    rights.write ? el('button', { type: 'button', onclick: () => setDeadline(db, key, found, again) }, 'TTL …') : null,
+    rights.write
+      ? el('button', { type: 'button', onclick: () => setTtl(found, maxTtlSeconds, change, again) }, 'TTL …')
+      : null,
     rights.remove
       ? el('button', { type: 'button', class: 'danger', onclick: () => remove(db, key, again) }, 'Delete …')
       : null,
@@ -71,6 +75,7 @@ function render(place, found) {
       heading,
       el('p', { class: 'muted' }, facts.filter((f) => f !== null).join(' · ')),
       el('p', { class: 'buttons' }, buttons),
+      withheld(rights, found.type),
       whereabouts,
     ),
     body,
@@ -84,6 +89,19 @@ function render(place, found) {
   else if (found.type === DOCUMENT) showDocument(body, { db, key, rights, change, again });
   else if (found.type === FILTER) void showFilter(body, { db, key });
   else body.append(el('p', { class: 'card' }, `The page can't show a ${found.type}.`));
+}
+
+/** Tells a user who lacks a right why its buttons are missing. */
+function withheld({ user, write, settle, documents, remove }, type) {
+  const mayEdit = { string: settle, [DOCUMENT]: documents }[type] ?? write;
+  const jobs = [mayEdit ? '' : 'edit it', write ? '' : 'set its TTL', remove ? '' : 'delete it'].filter((job) => job);
+  if (jobs.length === 0) return null;
+  const list = new Intl.ListFormat('en', { type: 'disjunction' }).format(jobs);
+  return el(
+    'p',
+    { class: 'muted' },
+    `The user ${user} may read this key but may not ${list}, so those buttons are missing.`,
+  );
 }
 
 /** Shows the key's state after a write, together with a notice. */
@@ -112,31 +130,18 @@ function remove(db, key, again) {
   );
 }
 
-function setDeadline(db, key, found, again) {
-  const seconds = el('input', {
-    type: 'number',
-    min: 1,
-    id: 'seconds',
-    value: found.deadline === 0 ? 3600 : Math.max(1, Math.round((found.deadline - Date.now()) / 1000)),
-  });
-  const set = async (deadline) => {
-    await api('change', { db, key, change: { do: 'expire', deadline } });
+function setTtl({ deadline }, maxTtlSeconds, change, again) {
+  const value = deadline === 0 ? 3600 : Math.max(1, secondsUntil(deadline));
+  const { input, read } = secondsField({ id: 'seconds', required: true, value }, maxTtlSeconds);
+  const set = async (seconds) => {
+    await change({ do: 'expire', seconds });
     void again();
   };
-  const actions = [
-    {
-      label: 'Set',
-      kind: 'main',
-      run: async () => {
-        if (!seconds.checkValidity() || seconds.value === '') throw new Error('Give a number of seconds.');
-        await set(Date.now() + Math.round(Number(seconds.value) * 1000));
-      },
-    },
-  ];
-  if (found.deadline !== 0) actions.push({ label: 'Keep it for ever', kind: '', run: () => set(0) });
+  const actions = [{ label: 'Set', kind: 'main', run: () => set(read()) }];
+  if (deadline !== 0) actions.push({ label: 'Keep it for ever', kind: '', run: () => set(0) });
   ask(
     'When should the key expire?',
-    [el('p', {}, el('label', { for: 'seconds' }, 'Seconds from now '), seconds)],
+    [el('p', {}, el('label', { for: 'seconds' }, 'Seconds from now '), input)],
     actions,
   );
 }

@@ -69,7 +69,8 @@ export function showKeys(section, state, query) {
     separators: Object.hasOwn(SEPARATORS, by) ? by : ':',
   };
   const key = query.get('key');
-  showForm([...state.about.databases, Number(asked.db)]);
+  showDatabases(state);
+  showForm();
   section.classList.toggle('one', key !== null);
   parts.list.mark(key);
   // The search starts again after a typed command, because the command may have changed any key.
@@ -85,12 +86,17 @@ export function showKeys(section, state, query) {
   else void showKey(parts.key, state, Number(asked.db), key);
 }
 
-/** @param {number[]} databases */
-function showForm(databases) {
-  const numbers = [...new Set([0, ...databases])].sort((a, b) => a - b);
+/** Offers the databases that have keys, as of the latest poll. */
+export function showDatabases({ about, overview }) {
+  if (parts === null) return;
+  const used = about.rights.select ? (overview?.databases ?? []) : [];
+  const numbers = [...new Set([0, ...used, Number(asked.db)])].sort((a, b) => a - b);
   show(parts.db, numbers, () => numbers.map((n) => el('option', { value: n }, `database ${n}`)));
   parts.db.hidden = numbers.length < 2;
-  parts.db.value = asked.db;
+  if (parts.db.value !== asked.db) parts.db.value = asked.db;
+}
+
+function showForm() {
   if (document.activeElement !== parts.text) parts.text.value = asked.text;
   parts.siblings.checked = asked.siblings;
   parts.separators.value = asked.separators;
@@ -124,7 +130,11 @@ function build(section, state) {
     { 'aria-label': 'Folders', onchange: go },
     Object.entries(SEPARATORS).map(([value, label]) => el('option', { value }, label)),
   );
-  const create = el('button', { type: 'button', onclick: () => askForNewKey(Number(asked.db), made) }, 'New key …');
+  const create = el(
+    'button',
+    { type: 'button', onclick: () => askForNewKey(Number(asked.db), state.about.maxTtlSeconds, made) },
+    'New key …',
+  );
   const list = new KeyList();
   const status = el('p', { class: 'muted', role: 'status' });
   const next = el('button', { type: 'button', onclick: () => more() }, 'Look for more');

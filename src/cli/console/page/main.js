@@ -4,7 +4,7 @@ import { api } from './api.js';
 import { showCluster } from './cluster.js';
 import { showCommands } from './commands.js';
 import { copyable, el, show } from './dom.js';
-import { showKeys } from './keys.js';
+import { showDatabases, showKeys } from './keys.js';
 import { showTop } from './top.js';
 import { moment } from './words.js';
 
@@ -62,6 +62,7 @@ async function look() {
     byId('user').textContent = `${state.about.rights.user} at ${overview.entry}`;
     show(byId('headline'), overview.allWell, headline);
     if (place().view === 'cluster') showCluster(byId('cluster'), state);
+    showDatabases(state);
   } catch (error) {
     lost.textContent =
       state.overview === null
@@ -77,6 +78,11 @@ async function lookAgain() {
 }
 
 addEventListener('hashchange', showView);
+// Following the link would replace the URL's fragment, which names the view.
+document.querySelector('.skip').addEventListener('click', (event) => {
+  event.preventDefault();
+  byId('main').focus();
+});
 await look();
 showView();
 setTimeout(lookAgain, LOOK_MS);

@@ -1,6 +1,6 @@
 // The dialog that creates a key.
 import { api } from './api.js';
-import { ask, el } from './dom.js';
+import { ask, el, secondsField } from './dom.js';
 import { bytesOf } from './words.js';
 
 /**
@@ -26,9 +26,10 @@ const field = (label, input) => el('p', { class: 'field' }, el('label', { for: i
 
 /**
  * @param {number} db
+ * @param {number} maxTtlSeconds
  * @param {(key: string) => void} made receives the new key's name, as bytes
  */
-export function askForNewKey(db, made) {
+export function askForNewKey(db, maxTtlSeconds, made) {
   const plain = { autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' };
   const key = el('input', { id: 'new-key', ...plain });
   const type = el(
@@ -38,7 +39,7 @@ export function askForNewKey(db, made) {
   );
   const name = el('input', { id: 'new-name', ...plain });
   const value = el('textarea', { id: 'new-value', rows: 3, ...plain });
-  const seconds = el('input', { id: 'new-seconds', type: 'number', min: 1, step: 1, placeholder: 'for ever' });
+  const seconds = secondsField({ id: 'new-seconds', placeholder: 'for ever' }, maxTtlSeconds);
   const [nameField, valueField] = [field('', name), field('', value)];
   const showType = () => {
     const parts = TYPES[type.value];
@@ -49,14 +50,13 @@ export function askForNewKey(db, made) {
   showType();
   const create = async () => {
     if (key.value === '') throw new Error('Give the key a name.');
-    if (!seconds.checkValidity()) throw new Error('Give a whole number of seconds, or none.');
     const item = { type: type.value, name: bytesOf(name.value), value: bytesOf(value.value) };
-    await api('create', { db, key: bytesOf(key.value), ...item, seconds: Number(seconds.value) });
+    await api('create', { db, key: bytesOf(key.value), ...item, seconds: seconds.read() });
     made(bytesOf(key.value));
   };
   ask(
     db === 0 ? 'A new key' : `A new key in database ${db}`,
-    [field('Name', key), field('Type', type), nameField, valueField, field('Seconds to live', seconds)],
+    [field('Name', key), field('Type', type), nameField, valueField, field('Seconds to live', seconds.input)],
     [{ label: 'Create', kind: 'main', run: create }],
   );
 }

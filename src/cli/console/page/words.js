@@ -137,4 +137,29 @@ export function moment(ms) {
     : `${date.toLocaleDateString('en', { day: 'numeric', month: 'short', year: 'numeric' })}, ${time}`;
 }
 
-export const lasts = (deadline) => (deadline === 0 ? 'no TTL' : `expires in ${span((deadline - Date.now()) / 1000)}`);
+/** Formats a time span with its two largest units, as in `2 h 30 min`. */
+function duration(seconds) {
+  /** @type {[number, string, number, string]} */
+  const [large, largeName, small, smallName] =
+    seconds < 3600 ? [60, 'min', 1, 's'] : seconds < 172_800 ? [3600, 'h', 60, 'min'] : [86_400, 'days', 3600, 'h'];
+  const rounded = Math.round(seconds / small) * small;
+  if (rounded < 120) return `${rounded} s`;
+  const rest = (rounded % large) / small;
+  return `${count(Math.floor(rounded / large))} ${largeName}${rest === 0 ? '' : ` ${rest} ${smallName}`}`;
+}
+
+export const secondsUntil = (deadline) => Math.max(0, Math.round((deadline - Date.now()) / 1000));
+
+export const lasts = (deadline) => (deadline === 0 ? 'no TTL' : `expires in ${duration(secondsUntil(deadline))}`);
+
+/** Returns what `lasts` does, together with the exact TTL and the time at which it ends. */
+export const lastsExactly = (deadline) =>
+  deadline === 0 ? lasts(0) : `${lasts(deadline)} (TTL ${count(secondsUntil(deadline))} s, until ${moment(deadline)})`;
+
+const SPACES = { ' ': '·', '\t': '→', '\r': '←', '\n': '↵\n' };
+
+/** Makes white space and other invisible characters visible. */
+export const withSpacesShown = (text) =>
+  text.replace(/[\s\p{Cf}]/gu, (c) => SPACES[c] ?? `\\u{${c.codePointAt(0).toString(16)}}`);
+
+export const withoutSpaces = (text) => text.replace(/[\s\p{Cf}]/gu, '');
