@@ -338,7 +338,11 @@ longTest(
       assert.deepEqual([await redis.get(key), await redis.expiretime(key)], ['new', 4_000_000_000]);
     }
     await tab.getByRole('link', { name: 'Activity' }).click();
-    await tab.getByRole('region', { name: 'Clients' }).getByRole('cell', { name: 'app', exact: true }).waitFor();
+    await tab
+      .getByRole('region', { name: 'Clients' })
+      .getByRole('cell', { name: 'app', exact: true })
+      .first()
+      .waitFor();
     assert.deepEqual(wrong, []);
   },
 );
