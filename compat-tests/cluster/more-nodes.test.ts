@@ -6,7 +6,7 @@ import { longTest } from '../../src/sim/effort.ts';
 import { freshDirectory, removeDirectory } from '../harness/directories.ts';
 import { sharedNodes, startNodes } from '../harness/start.ts';
 import { runHere } from '../harness/tool-here.ts';
-import { sleep } from '../harness/waiting.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 
 const IDLE_SECONDS = 3;
 
@@ -80,4 +80,36 @@ longTest('MGET with leases counts as a use of each key', async () => {
     const idle = Number(await client.object('IDLETIME', key));
     assert.ok(idle < IDLE_SECONDS + Math.floor((performance.now() - readAt) / 1000), `${key}: ${idle} s`);
   }
+});
+
+longTest('MGET with leases invalidates a cached key only when it has changed', async () => {
+  const { nodes } = await fourNodes();
+  const keys = Array.from({ length: 40 }, (_, i) => `cached:${i}`);
+  for (const key of keys) await nodes[1].call('SET', key, 'old');
+  // Each node lacks other keys.
+  for (const node of nodes) {
+    const [reader, receiver] = [await node.connect(), await node.connect({ protocol: 2 })];
+    const heard: string[] = [];
+    await reader.client('TRACKING', 'ON', 'REDIRECT', await receiver.client('ID'));
+    await receiver.subscribe('__redis__:invalidate');
+    receiver.on('message', (_, key) => heard.push(String(key)));
+    await sleep(500);
+    await reader.mget(keys);
+    await sleep(500);
+    assert.equal(heard.join(), '');
+    for (const key of keys) await nodes[1].call('SET', key, 'new');
+    await eventually(() => assert.deepEqual(heard.flatMap((names) => names.split(',')).sort(), keys.toSorted()));
+  }
+});
+
+longTest('a durable node that is alone refuses a flush', async (t) => {
+  const cluster = await startNodes(t, { count: 3, directives: { 'write-min-nodes': 2 } });
+  const [alone, ...others] = cluster.nodes;
+  await alone.call('SET', 'kept', 'yes');
+  await cluster.cut([alone]);
+  await eventually(() => assert.rejects(alone.call('SET', 'other', 'x'), /NOREPLICAS/));
+  for (const command of ['FLUSHDB', 'FLUSHALL']) await assert.rejects(alone.call(command), /NOREPLICAS/);
+  await cluster.heal();
+  await cluster.settled();
+  assert.equal(await others[0].call('GET', 'kept'), 'yes');
 });

@@ -45,6 +45,14 @@ test('a server does not start open if a variable that it does not read was meant
   assert.equal(configOf({ REDIS_EXTRA_FLAGS: '--timeout 1', VALKEY_PASSWORD: '' }).get('requirepass'), '');
 });
 
+test('a server does not start if the declaration of a user leaves it open despite a variable', () => {
+  const REWRITTEN = 'user default on nopass sanitize-payload ~* &* +@all';
+  assert.throws(() => configOf({ REDIS_PASSWORD: 'p' }, REWRITTEN), /REDIS_PASSWORD has no effect beside/);
+  assert.throws(() => configOf({ REDIS_PASSWORD_FILE: 'x' }, 'user app on >p'), /REDIS_PASSWORD_FILE has no effect/);
+  assert.equal(configOf({}, REWRITTEN).users.length, 1);
+  assert.equal(configOf({ REDIS_PASSWORD: 'p' }, `${REWRITTEN} >own`).users.length, 1);
+});
+
 test('CONFIG REWRITE keeps the secrets of variables out of the file', () => {
   const variables = { REDIS_PASSWORD: 'old', GRAMME_CLUSTER_SECRET: 'old', REDIS_ARGS: '--requirepass old' };
   for (const [name, value] of Object.entries(variables))

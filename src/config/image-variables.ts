@@ -40,11 +40,20 @@ const areAlike = (a: Setting, b: Setting) => a.name === b.name && a.values.join(
 /** Throws if the server would be open to everybody, although a variable was meant to close it. */
 function expectLogin(settings: readonly Setting[], env: Environment): void {
   const unread = Object.keys(UNREAD_VARIABLES).find((name) => UNREAD_VARIABLES[name].test(env[name] ?? ''));
-  if (unread === undefined || ['requirepass', 'aclfile', 'user'].some((name) => hasValue(settings, name))) return;
-  throw new GrammeError(
-    'CONFIG',
-    `${unread} has no effect in this image, so the server would need no password: set REDIS_PASSWORD, requirepass or aclfile`,
-  );
+  // The declaration of the default user overrides `requirepass`.
+  const declared = settings.findLast(({ name, values }) => name === 'user' && values.join(' ').startsWith('default '));
+  const rules = declared?.values.join(' ').toLowerCase().split(' ');
+  const isOpen = rules ? isOpenUser(rules) : !['requirepass', 'aclfile'].some((name) => hasValue(settings, name));
+  if (!isOpen || (unread === undefined && !env['REDIS_PASSWORD'])) return;
+  const [variable, remedy] = rules
+    ? [`${unread ?? 'REDIS_PASSWORD'} has no effect beside 'user default ... nopass'`, 'remove that declaration']
+    : [`${unread} has no effect in this image`, 'set REDIS_PASSWORD, requirepass or aclfile'];
+  throw new GrammeError('CONFIG', `${variable}, so the server would need no password: ${remedy}`);
+}
+
+function isOpenUser(rules: readonly string[]): boolean {
+  const last = (kind: RegExp) => rules.findLast((rule) => kind.test(rule));
+  return last(/^(on|off|reset)$/) === 'on' && last(/^(nopass|resetpass|reset|[>#].*)$/) === 'nopass';
 }
 
 /**

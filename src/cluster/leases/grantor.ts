@@ -24,6 +24,7 @@ import {
   FLAG_BITS,
   GRANT_MS,
   GRANTED,
+  knowsSharing,
   type LeaseStats,
   type LeasesDeps,
   leaseTime,
@@ -79,7 +80,9 @@ export class LeaseGrantor {
 
   /** The peers that hold a pinned lease from this node, and so may be writing its keys at this moment. */
   get leaseHolders(): Set<Peer> {
-    return new Set([...this.grants.values()].filter(({ claim }) => claim.isPinned).map(({ peer }) => peer));
+    return new Set(
+      [...this.grants.values()].filter(({ claim }) => claim.isPinned && !claim.isShared).map(({ peer }) => peer),
+    );
   }
 
   /** Returns true if another node's transaction holds or waits for a matching key. */
@@ -93,6 +96,7 @@ export class LeaseGrantor {
     const number = r.u53();
     const age = r.u53();
     const flags = r.u8();
+    const isShared = knowsSharing(peer) && r.u8() === 1;
     const pins = (flags & PINS) !== 0;
     const extraMs = 1000 * (flags >> FLAG_BITS);
     const places: KeyPlace[] = [];
@@ -114,7 +118,7 @@ export class LeaseGrantor {
       this.send(peer, RECALL, number, OVERLOADED);
       return;
     }
-    const name = { age, by: peer.id, number };
+    const name = { age, by: peer.id, number, isShared };
     const granted = () => {
       this.prepareGrant(grant).catch(() => {
         if (!grant.claim.isOver) this.refuse(peer, number);

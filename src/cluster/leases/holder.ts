@@ -26,6 +26,7 @@ import {
   DIFFERS,
   EQUAL,
   FLAG_BITS,
+  knowsSharing,
   type LeaseStats,
   type LeasesDeps,
   leaseTime,
@@ -115,9 +116,8 @@ export class LeaseHolder {
     this.deps.beforeRequest();
     if (own.length > 0) {
       const granted = () => this.advance(request);
-      request.claim = new Claim({ age: request.age, by: this.deps.self, number: request.number }, own, granted, () =>
-        this.putBack(request),
-      );
+      const name = { age: request.age, by: this.deps.self, number: request.number, isShared: request.plan.isShared };
+      request.claim = new Claim(name, own, granted, () => this.putBack(request));
       this.deps.locks.acquire(request.claim);
       if (request.isOver) return;
     }
@@ -145,6 +145,7 @@ export class LeaseHolder {
     w.u53(request.number);
     w.u53(request.age);
     w.u8((pins ? PINS : 0) | (request.plan.onlyIfSmall ? 0 : ANY_SIZE) | (extraSeconds << FLAG_BITS));
+    if (knowsSharing(peer)) w.u8(request.plan.isShared ? 1 : 0);
     for (const place of places) {
       const { db, key, slot } = place;
       w.u8(db.index);
@@ -253,7 +254,9 @@ export class LeaseHolder {
         if (theirs instanceof MissedEvents) await applyAhead(store, places[i], theirs);
         else await loadForMerge(store, places[i], theirs.context);
         const isBorrowed = store.keyCache.eviction.isOn && this.hashOf(places[i]) === 0;
-        merge(places[i], theirs);
+        // A key's replicas announce its changes. That this node gets a copy of it is no change for a client's cache.
+        if (this.deps.isReplica(store.keys.partitionOf(places[i].slot))) merge(places[i], theirs);
+        else store.keys.listener.muteChanges(() => merge(places[i], theirs));
         // A large collection stays for a while, so that the next script on it needs only its latest events.
         if (isBorrowed && (request.plan.onlyIfSmall || !isLong(headWithoutUse(store.keys, places[i]))))
           request.borrowed.push([places[i], this.hashOf(places[i])]);

@@ -31,6 +31,8 @@ export interface LeasePlan {
    * which a command such as DEL can avoid by running in parts.
    */
   readonly onlyIfSmall?: boolean;
+  /** True if other readers may lease the keys at the same time. */
+  readonly isShared?: boolean;
   /**
    * Returns the keys that must now be read from R replicas before the command can run.
    * @param unleased the keys for which no lease was granted

@@ -99,6 +99,7 @@ class Node {
     this.leases = new Leases({
       beforeRequest: () => {},
       dropCopy: () => {},
+      isReplica: () => true,
       store: store as unknown as Store,
       self: name,
       peers: { commandTime: (x: number) => x },

@@ -1,6 +1,6 @@
 /**
  * Leases on keys, which isolate a command whose keys have several coordinators (called a *transaction* here). The node
- * that runs the command is the *lease holder*. It acquires an exclusive lease from each other coordinator, the
+ * that runs the command is the *lease holder*. It acquires a lease from each other coordinator, the
  * *grantor*. Every node plays both roles, and this file joins them (`holder.ts`, `grantor.ts`).
  * `server/routing/multi-key-leases.ts` runs the commands.
  *

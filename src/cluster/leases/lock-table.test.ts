@@ -148,3 +148,33 @@ test('a waiting claim is examined once when many of its keys are released', asyn
   await soon();
   assert.ok(next.isHeld);
 });
+
+test('readers share their keys, and neither they nor a write starve', async () => {
+  const locks = new LockTable();
+  const log: string[] = [];
+  const reader = (age: number) => {
+    const [granted, wounded] = ['has', 'lost'].map((what) => () => log.push(`${age} ${what}`));
+    const made = new Claim({ age, by: 'n1', number: age, isShared: true }, [place('a')], granted, wounded);
+    locks.acquire(made);
+    return made;
+  };
+  const first = [reader(2), reader(1)];
+  assert.deepEqual([locks.isHeld(place('a'), false), locks.isHeld(place('a'), true)], [false, true]);
+  locks.wait(place('a'), () => log.push('write'));
+  const later = [reader(5), reader(6)];
+  for (const one of first) locks.release(one);
+  await soon();
+  assert.deepEqual(log.splice(0), ['2 has', '1 has', 'write', '5 has', '6 has']);
+
+  later[0].isPinned = true;
+  const writer = claim(log, 3, 'a');
+  locks.acquire(writer);
+  await soon();
+  assert.deepEqual(log.splice(0), ['6 lost']);
+  locks.release(later[0]);
+  await soon();
+  assert.deepEqual([log, locks.isHeld(place('a'), false)], [['3:a has'], true]);
+  locks.release(writer);
+  await soon();
+  assert.equal(locks['locks'].size, 0);
+});

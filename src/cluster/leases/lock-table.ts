@@ -1,6 +1,7 @@
 /**
- * The exclusive locks on the keys that this node coordinates. A key is locked while it is leased to another node, or
- * while a local transaction over keys of several coordinators holds it. Other commands on a locked key wait.
+ * The locks on the keys that this node coordinates. A key is locked while it is leased to another node, or
+ * while a local transaction over keys of several coordinators holds it. Other commands on a locked key wait. A
+ * command such as MGET takes *shared* locks, which keep out only writes.
  *
  * A *claim* is a transaction's request for keys of this node, and gets all of them at once or none. Deadlocks are
  * prevented by wound-wait (Rosenkrantz, Stearns and Lewis 1978): an older claim aborts ("wounds") a younger holder, and
@@ -22,8 +23,11 @@ export class Claim {
   /** The transaction's number at the node that runs it, which breaks any remaining tie. */
   readonly number: number;
   readonly places: readonly KeyPlace[];
-  /** The locks of these keys. Only the lock table uses the list. */
+  /** True if the command only reads, so that other such claims may hold the keys at the same time. */
+  readonly isShared: boolean;
+  /** The locks of these keys, and the claim's place in the order of arrivals. Only the lock table uses them. */
   locks: readonly Lock[] = [];
+  arrival = 0;
   /** True once the claim has been granted its keys. */
   isHeld = false;
   /** True if the claim's command is about to run, so that an older claim can no longer take the keys away. */
@@ -36,7 +40,7 @@ export class Claim {
   readonly onWounded: () => void;
 
   constructor(
-    name: { age: number; by: string; number: number },
+    name: { age: number; by: string; number: number; isShared?: boolean },
     places: readonly KeyPlace[],
     granted: () => void,
     wounded: () => void,
@@ -44,6 +48,7 @@ export class Claim {
     this.age = name.age;
     this.by = name.by;
     this.number = name.number;
+    this.isShared = name.isShared ?? false;
     this.places = places;
     this.onGranted = granted;
     this.onWounded = wounded;
@@ -59,11 +64,14 @@ export class Claim {
 interface Lock {
   readonly name: string;
   readonly slot: number;
-  holder: Claim | null;
+  /** One exclusive claim, or any number of shared ones. */
+  holders: readonly Claim[];
   /** The claims that wait for the key, oldest first. */
   queue: readonly Claim[];
   /** The callbacks of the ordinary commands that wait for the key, or null if there are none. */
   waiters: (() => void)[] | null;
+  /** The number of claims that had arrived when the first of those commands began to wait. */
+  waitersSince: number;
   /**
    * True if the transaction that has just released the key is also first in the queue, with a new claim. That claim
    * then goes ahead of the waiting commands.
@@ -75,15 +83,22 @@ const NO_CLAIMS: readonly Claim[] = [];
 
 export const nameOf = ({ db, key }: KeyPlace) => `${db.index}:${key}`;
 
-const isUnused = ({ holder, queue, waiters }: Lock) => holder === null && queue.length === 0 && waiters === null;
+const isUnused = ({ holders, queue, waiters }: Lock) => holders.length === 0 && queue.length === 0 && waiters === null;
+
+/** Returns true if the claim must wait for the holders. It does not join readers ahead of a write that came before it. */
+function mustWait(claim: Claim, { holders, waiters, waitersSince }: Lock): boolean {
+  if (holders.length === 0) return false;
+  return !claim.isShared || !holders[0].isShared || (waiters !== null && waitersSince < claim.arrival);
+}
 
 export class LockTable {
-  /** The number of keys that are held. While it is 0, `isFree` needs no further lookup. */
+  /** The number of holds on keys. While it is 0, `isFree` needs no further lookup. */
   private lockCount = 0;
-  /** The number of held keys in each slot. */
+  private arrivals = 0;
+  /** The number of holds in each slot. */
   private readonly heldBySlot = new Uint32Array(SLOTS);
   private readonly locks = new Map<string, Lock>();
-  /** The locks that were released while a command or another claim waits for them. */
+  /** The locks that were released or shared while a command or another claim waits for them. */
   private readonly freed = new Set<Lock>();
   private isScheduled = false;
 
@@ -92,14 +107,17 @@ export class LockTable {
     return this.lockCount === 0 || this.heldBySlot[slot] === 0;
   }
 
-  /** Returns true if a claim holds the key. */
-  isHeld(place: KeyPlace): boolean {
-    return !this.isFree(place.slot) && (this.locks.get(nameOf(place))?.holder ?? null) !== null;
+  /** Returns true if a claim holds the key, and keeps a command from it that writes or only reads. */
+  isHeld(place: KeyPlace, isWrite = true): boolean {
+    const holder = this.isFree(place.slot) ? undefined : this.locks.get(nameOf(place))?.holders[0];
+    return holder !== undefined && (isWrite || !holder.isShared);
   }
 
   /** Calls back when a key that is now held has been released. Another claim may hold the key again by then. */
   wait(place: KeyPlace, tell: () => void): void {
-    (this.locks.get(nameOf(place))!.waiters ??= []).push(tell);
+    const lock = this.locks.get(nameOf(place))!;
+    if (lock.waiters === null) lock.waitersSince = this.arrivals;
+    (lock.waiters ??= []).push(tell);
   }
 
   /**
@@ -110,18 +128,27 @@ export class LockTable {
     const younger = new Set<Claim>();
     // A claim may have a million keys, for most of which nobody else waits. These locks share one queue.
     const alone = [claim];
+    claim.arrival = ++this.arrivals;
     claim.locks = claim.places.map((place) => {
       const name = nameOf(place);
       let lock = this.locks.get(name);
       if (lock === undefined) {
-        lock = { name, slot: place.slot, holder: null, queue: NO_CLAIMS, waiters: null, hasHeir: false };
+        lock = {
+          name,
+          slot: place.slot,
+          holders: NO_CLAIMS,
+          queue: NO_CLAIMS,
+          waiters: null,
+          waitersSince: 0,
+          hasHeir: false,
+        };
         this.locks.set(name, lock);
       }
       let at = lock.queue.length;
       while (at > 0 && claim.isOlderThan(lock.queue[at - 1])) at--;
       lock.queue = lock.queue.length === 0 ? alone : lock.queue.toSpliced(at, 0, claim);
-      const { holder } = lock;
-      if (holder !== null && !holder.isPinned && claim.isOlderThan(holder)) younger.add(holder);
+      if (mustWait(claim, lock))
+        for (const holder of lock.holders) if (!holder.isPinned && claim.isOlderThan(holder)) younger.add(holder);
       return lock;
     });
     for (const other of younger) {
@@ -138,8 +165,9 @@ export class LockTable {
     claim.isOver = true;
     for (const lock of claim.locks) {
       if (claim.isHeld) {
-        lock.holder = null;
-        lock.hasHeir = lock.queue.length > 0 && lock.queue[0].age === claim.age && lock.queue[0].by === claim.by;
+        lock.holders = lock.holders.length === 1 ? NO_CLAIMS : lock.holders.filter((other) => other !== claim);
+        lock.hasHeir =
+          !claim.isShared && lock.queue.length > 0 && lock.queue[0].age === claim.age && lock.queue[0].by === claim.by;
         this.heldBySlot[lock.slot]--;
         this.lockCount--;
       } else lock.queue = lock.queue.filter((other) => other !== claim);
@@ -159,7 +187,7 @@ export class LockTable {
     this.freed.clear();
     for (const lock of freed) {
       const { waiters } = lock;
-      if (waiters === null || lock.holder !== null || lock.hasHeir) continue;
+      if (waiters === null || lock.holders.length > 0 || lock.hasHeir) continue;
       lock.waiters = null;
       for (const tell of waiters) tell();
     }
@@ -171,7 +199,7 @@ export class LockTable {
         examined.add(next);
         this.grant(next);
       }
-      if (lock.hasHeir && lock.holder === null) this.freed.add(lock);
+      if (lock.hasHeir && lock.holders.length === 0) this.freed.add(lock);
       lock.hasHeir = false;
       // The key may have a new lock by now.
       if (isUnused(lock) && this.locks.get(lock.name) === lock) this.locks.delete(lock.name);
@@ -189,13 +217,16 @@ export class LockTable {
   /** Gives a claim its keys if all are free and no older claim waits for one of them. */
   private grant(claim: Claim): void {
     const { locks } = claim;
-    if (locks.some((lock) => lock.holder !== null || lock.queue[0] !== claim)) return;
+    if (locks.some((lock) => mustWait(claim, lock) || lock.queue[0] !== claim)) return;
+    const alone = [claim];
     for (const lock of locks) {
       lock.queue = lock.queue.length === 1 ? NO_CLAIMS : lock.queue.slice(1);
-      lock.holder = claim;
+      lock.holders = lock.holders.length === 0 ? alone : lock.holders.concat(alone);
+      if (claim.isShared && lock.queue[0]?.isShared) this.freed.add(lock);
       this.heldBySlot[lock.slot]++;
       this.lockCount++;
     }
+    if (claim.isShared && this.freed.size > 0) this.schedule();
     claim.isHeld = true;
     claim.onGranted();
   }

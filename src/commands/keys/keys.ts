@@ -210,6 +210,7 @@ function flushHandler(all: boolean): (c: CommandContext) => void {
     const alone = c.server.allKeys.isAlone && !c.server.sites?.mayExist;
     if (!c.server.listChanges.allowsFlush) c.server.allKeys.mustHaveAllKeys();
     c.server.routing?.cluster.status.mustBeMember();
+    c.server.allKeys.mustHaveHomesToWrite();
     const { server, client } = c;
     const isUsed = (db: Database) => !isPristine(db) || server.searches.indexes.namesIn(db).length > 0;
     const flush = () => {

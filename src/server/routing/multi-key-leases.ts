@@ -75,10 +75,10 @@ export class MultiKeyLeases {
    * Suspends the command and returns true if the key in argument `i` is leased to another command. Callers skip this
    * check if no key of the slot is locked.
    */
-  waitIfGranted(client: Client, argv: Argv, i: number, db = this.runner.dbOf(argv, i)): boolean {
+  waitIfGranted(client: Client, { write }: Command, argv: Argv, i: number, db = this.runner.dbOf(argv, i)): boolean {
     const { runner, cluster } = this;
     const place = runner.store.placeOf(db, argv.str(i));
-    if (!cluster.locks.isHeld(place) || breaks.servesGranted) return false;
+    if (!cluster.locks.isHeld(place, write) || breaks.servesGranted) return false;
     this.stats.waitedForLease++;
     const ticket = runner.suspend(client, argv, 'leased_key');
     const { delays } = runner.server;
@@ -155,7 +155,8 @@ export class MultiKeyLeases {
     if (isInternal(client)) client.askedAt = runner.clock.monotonic();
     const checkLoad = (places: readonly KeyPlace[]) =>
       checkScriptKeys(runner.store, command, places, runner.store.keyCache.loadLimit, 'load limit');
-    const plan = { own, grantedKeys, age: attempt.age, needsAllGrants, onlyIfSmall, toRead, checkLoad, read };
+    const isShared = onlyIfSmall && !command.write;
+    const plan = { own, isShared, grantedKeys, age: attempt.age, needsAllGrants, onlyIfSmall, toRead, checkLoad, read };
     cluster.leases.holder.acquireKeys(plan, callbacks);
     return true;
   }

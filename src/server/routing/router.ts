@@ -347,10 +347,11 @@ export class Router {
    * Suspends the command and returns true if its key is leased to another command. For a command with a second
    * database, such as MOVE, the key of the same name in that database is checked too.
    */
-  private waitIfGranted(client: Client, { spec }: Command, argv: Argv, i: number): boolean {
-    if (this.multiKeyLeases.waitIfGranted(client, argv, i)) return true;
+  private waitIfGranted(client: Client, command: Command, argv: Argv, i: number): boolean {
+    if (this.multiKeyLeases.waitIfGranted(client, command, argv, i)) return true;
+    const { spec } = command;
     const secondDatabase = spec.databaseAt && this.runner.keys.databasesByNumber[argv.int(spec.databaseAt)];
-    return !!secondDatabase && this.multiKeyLeases.waitIfGranted(client, argv, i, secondDatabase);
+    return !!secondDatabase && this.multiKeyLeases.waitIfGranted(client, command, argv, i, secondDatabase);
   }
 
   /** Refuses the command and returns true if too few home replicas are healthy for the configured minimum of copies. */
@@ -490,7 +491,7 @@ export class Router {
       where = placementOf(facts & ~placement.LACKS_KEYS);
     }
     if (runsAsCoordinator(where)) {
-      if (!hasKeys && this.waitIfAnyGranted(client, argv, positions, slots)) return 'wait';
+      if (!hasKeys && this.waitIfAnyGranted(client, command, argv, positions, slots)) return 'wait';
       if (this.mustWaitForAny(client, command, argv, slots, routes)) return 'wait';
     }
     switch (where) {
@@ -526,10 +527,17 @@ export class Router {
   }
 
   /** Suspends the command and returns true if one of its keys is leased to another command. */
-  private waitIfAnyGranted(client: Client, argv: Argv, positions: readonly number[], slots: number[]): boolean {
+  private waitIfAnyGranted(
+    client: Client,
+    command: Command,
+    argv: Argv,
+    positions: readonly number[],
+    slots: number[],
+  ): boolean {
     const { locks } = this.cluster;
     for (let i = 0; i < positions.length; i++)
-      if (!locks.isFree(slots[i]) && this.multiKeyLeases.waitIfGranted(client, argv, positions[i])) return true;
+      if (!locks.isFree(slots[i]) && this.multiKeyLeases.waitIfGranted(client, command, argv, positions[i]))
+        return true;
     return false;
   }
 

@@ -13,7 +13,14 @@
 
 import { emptyBitmap, hasBit, setBit } from '../../base/bitmaps.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { KEYS_INCOMPLETE, KEYS_MOVING, NO_HOMES_TO_READ, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
+import {
+  KEYS_INCOMPLETE,
+  KEYS_MOVING,
+  NO_HOMES_TO_READ,
+  NO_HOMES_TO_WRITE,
+  PARTS_CHANGED,
+  WAITING_TO_JOIN,
+} from '../../base/errors.ts';
 import { getOrAdd, minOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -214,6 +221,13 @@ export class AllKeys {
         ? this.store.scanner.step(db, cursor, count, undefined, 'siblings')
         : this.gather({ db, cursor, count, sought: 'siblings' }, null),
     );
+  }
+
+  /** Throws if `write-min-nodes` refuses a write to one of the partitions, and so also a flush. */
+  mustHaveHomesToWrite(): void {
+    if (this.isAlone) return;
+    const { ring, routes } = this.cluster!;
+    for (let p = 0; p < ring.partitions; p++) if (lacksHomes(routes.of(p), routes.of(p).write)) throw NO_HOMES_TO_WRITE;
   }
 
   /** Throws if `read-min-nodes` refuses a read of one of the partitions, because its keys may be outdated here. */
