@@ -25,7 +25,7 @@ spec:
             - gramme-2.gramme-nodes:6379
             - --max-memory-bytes=256mb
             - --metrics-port=9121
-            - --metrics-bind=0.0.0.0
+            - --metrics-bind=*
           env:
             - name: REDIS_PASSWORD
               valueFrom:

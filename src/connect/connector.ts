@@ -24,14 +24,20 @@ type Report = (event: string, error: Error) => void;
 export const connectors = new WeakMap<Options, CircuitConnector>();
 
 export class CircuitConnector {
-  /** It is set when the client has been constructed, and before any link opens. */
-  client!: Redis;
+  /** It is set when the client has been constructed. It stays null for a plain ioredis that has got a copy of the options. */
+  client: Redis | null = null;
   readonly addresses: readonly Address[];
   readonly readOnlyScripts = new Set<string>();
   /** The error for the commands that ioredis is about to give up, in place of its own. */
   cause: Error | null = null;
   /** The last circuit with state of the program, if it has closed and no other has taken that state over. */
   previous: Circuit | null = null;
+  /**
+   * True from the start of a connection until it is ready, unless the program has asked for a fresh one. Meanwhile the
+   * circuit chooses the database, because ioredis loses track of it in an outage.
+   */
+  isResuming = true;
+  private isFresh = false;
   private stream: CircuitStream | null = null;
   private upstream: Upstream | null = null;
   private report: Report = () => {};
@@ -40,7 +46,10 @@ export class CircuitConnector {
 
   constructor(options: Options, addresses: readonly Address[], party: Party) {
     this.options = options;
-    this.addresses = addresses;
+    // A copy of the options may name another server.
+    const { host = '', port } = options;
+    const isListed = addresses.some((address) => address.host === host && address.port === Number(port));
+    this.addresses = isListed ? addresses : [{ host, port: Number(port) }];
     this.party = party;
     connectors.set(options, this);
   }
@@ -52,10 +61,17 @@ export class CircuitConnector {
   async connect(report: Report): Promise<CircuitStream> {
     const { options, readOnlyScripts } = this;
     const { family, connectTimeout, keepAlive } = options;
-    const dial = { tls: options.tls ? { ...options.tls } : undefined, family, connectTimeout, keepAlive };
+    const dial = {
+      // As with plain ioredis, new certificates in the options apply to the next socket.
+      get tls() {
+        return options.tls ? { ...options.tls } : undefined;
+      },
+      ...{ family, connectTimeout, keepAlive },
+    };
     const ports = new NodePorts(dial);
     // A circuit that has seen only a handshake has nothing to pass on.
-    if (this.stream?.circuit.hasBeenOpen) this.previous ??= this.stream.circuit;
+    if (this.stream?.circuit.life.hasBeenOpen && !this.isFresh) this.previous ??= this.stream.circuit;
+    this.isResuming = !this.isFresh;
     this.report = report;
     this.upstream = upstreamFor(this.addresses, dial, loginOf(options.username, options.password));
     const circuit = new Circuit(
@@ -79,9 +95,19 @@ export class CircuitConnector {
     return stream;
   }
 
+  /** Lets the next connection inherit nothing of the last one. */
+  startAfresh(): void {
+    this.isFresh = true;
+    this.previous = null;
+  }
+
+  onReady(): void {
+    this.isResuming = this.isFresh = false;
+  }
+
   /** After an outage of all nodes, ioredis makes its own handshake. The first command behind it meets the lost state. */
   private takeOver(circuit: Circuit): void {
-    if (this.previous === null || this.client.status !== 'ready') return;
+    if (this.previous === null || this.client?.status !== 'ready') return;
     circuit.adopt(this.previous);
     this.previous = null;
   }
@@ -89,8 +115,8 @@ export class CircuitConnector {
   private frontOf(streamOf: () => CircuitStream): Front {
     const { options } = this;
     const tell = (event: string, ...args: unknown[]) => {
-      const isUp = this.client.status === 'ready' || String(this.client.status) === 'monitoring';
-      if (isUp && !streamOf().isEnded && !streamOf().circuit.isClosed) this.client.emit(event, ...args);
+      const isUp = ['ready', 'monitoring'].includes(this.client?.status ?? '');
+      if (isUp && !streamOf().isEnded && !streamOf().circuit.isClosed) this.client!.emit(event, ...args);
     };
     return {
       login: () => loginOf(options.username, options.password),
@@ -116,7 +142,7 @@ export class CircuitConnector {
       onDoubts: (count) => {
         if (!streamOf().isEnded) this.reportError(doubtsError(count));
       },
-      onInvalidate: () => void this.client.emit('invalidate', null),
+      onInvalidate: () => void this.client?.emit('invalidate', null),
       onWarning: (error) => this.reportError(Object.assign(error, { code: codeOf(error) })),
     };
   }

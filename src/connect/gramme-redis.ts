@@ -13,11 +13,15 @@ import { Party } from './watch/choice.ts';
 
 const CONNECT_TIMEOUT_MS = 2000;
 const ignore = () => {};
+/** Marks a command that has been here before. ioredis sends the commands of its queues through `sendCommand` again. */
+const SEEN = Symbol('seen');
 
 /** Only these members are typed, because the subclass gives some of them wider signatures than ioredis declares. */
 const Base = Redis as unknown as new (
   options: Options,
-) => Pick<Redis, 'options' | 'status' | 'connect'> & {
+) => Pick<Redis, 'options' | 'status'> & {
+  connect(...args: unknown[]): Promise<void>;
+  emit(event: string, ...args: unknown[]): boolean;
   sendCommand(command: Command, ...rest: unknown[]): Promise<unknown>;
   disconnect(reconnect?: boolean): void;
   defineCommand(name: string, definition: Parameters<Redis['defineCommand']>[1]): void;
@@ -42,13 +46,22 @@ export function open(hosts: readonly string[], given: Options): Redis {
 class GrammeRedis extends Base {
   /** The fields of this class have a prefix, so that they meet none of ioredis. */
   private readonly grammeConnector: CircuitConnector;
+  /** True if the next `disconnect` comes from `reconnectOnError`, and not from the program. */
+  private grammeReconnectsOnError = false;
+  /** The program's own `reconnectOnError`. */
+  private readonly grammeAskedReconnect: Options['reconnectOnError'];
 
   constructor(options: Options) {
     const { reconnectOnError: asked, scripts } = options;
-    // A write that may have run is never sent again.
-    const reconnectOnError = asked && ((error: Error) => !isOfFailure(codeOf(error)) && asked(error));
-    super({ ...options, reconnectOnError, scripts: undefined });
-    Object.assign(this.options, { scripts });
+    super({ ...options, scripts: undefined });
+    const reconnects = (error: Error) => {
+      // A write that may have run is never sent again.
+      const answer = !isOfFailure(codeOf(error)) && asked!(error);
+      this.grammeReconnectsOnError = !!answer;
+      return answer;
+    };
+    Object.assign(this.options, { scripts, reconnectOnError: asked && reconnects });
+    this.grammeAskedReconnect = asked;
     this.grammeConnector = connectors.get(this.options)!;
     this.grammeConnector.client = this as unknown as Redis;
     if (options.enableAutoPipelining) Object.setPrototypeOf(this, AUTO_PIPELINED);
@@ -56,9 +69,16 @@ class GrammeRedis extends Base {
   }
 
   /** Gives errors their `code`, and keeps a command that nobody awaits from ending the process after a failure. */
-  override sendCommand(command: Command, pipeline?: unknown): Promise<unknown> {
+  override sendCommand(command: Command & { [SEEN]?: true }, pipeline?: unknown): Promise<unknown> {
+    if (command[SEEN]) return super.sendCommand(command, pipeline);
+    command[SEEN] = true;
     const { reject } = command;
     const connector = this.grammeConnector;
+    // Before it emits `ready`, ioredis selects the databases that it believes its waiting commands to be in.
+    if (connector.isResuming && this.status === 'ready' && command.name === 'select') {
+      command.resolve(Buffer.from('OK'));
+      return command.promise;
+    }
     let result: Promise<unknown> | undefined;
     command.reject = (given: Error) => {
       const error = withCode(given);
@@ -72,17 +92,29 @@ class GrammeRedis extends Base {
     return result;
   }
 
+  override emit(event: string, ...args: unknown[]): boolean {
+    if (event === 'ready') this.grammeConnector.onReady();
+    return super.emit(event, ...args);
+  }
+
+  override connect(...args: unknown[]): Promise<void> {
+    if (this.status === 'end') this.grammeConnector.startAfresh();
+    return super.connect(...args);
+  }
+
   duplicate(override: Options = {}): GrammeRedis {
     const { Connector } = this.options;
     const { host = this.options.host, port = this.options.port } = override;
     refuseOtherWays({ ...override, Connector: override.Connector === Connector ? undefined : override.Connector });
     if (!this.grammeConnector.addresses.some((address) => address.host === host && address.port === Number(port)))
       throw new TypeError('a duplicate has the hosts of its parent; call connect for another server');
-    return new GrammeRedis({ ...this.options, ...override, Connector });
+    return new GrammeRedis({ ...this.options, reconnectOnError: this.grammeAskedReconnect, ...override, Connector });
   }
 
   /** Before ioredis 6.2, a client that waits for its next attempt neither ends nor fails its commands. One that connects does. */
   override disconnect(reconnect = false): void {
+    if (reconnect && this.status === 'ready' && !this.grammeReconnectsOnError) this.grammeConnector.startAfresh();
+    this.grammeReconnectsOnError = false;
     super.disconnect(reconnect);
     if (reconnect || this.status !== 'reconnecting') return;
     this.connect().catch(ignore);

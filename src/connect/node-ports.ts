@@ -1,9 +1,9 @@
 /** The real sockets and timers of the client core, for `connect` and for the proxy. */
 import { AsyncResource } from 'node:async_hooks';
-import dns from 'node:dns';
 import net from 'node:net';
 import { setImmediate as immediate } from 'node:timers';
 import tls from 'node:tls';
+import { lookup } from './lookup.ts';
 import type { Address, Ports, Socket, SocketHandler, Timer } from './wire/ports.ts';
 
 /** These are read for each new socket, so a change applies to all later ones. */
@@ -21,21 +21,6 @@ export interface DialOptions {
 const certificateErrors = new WeakSet<Error>();
 export const isCertificateError = (error: Error | null) => error !== null && certificateErrors.has(error);
 
-/** The callbacks of each lookup that is under way. */
-const lookups = new Map<string, Parameters<net.LookupFunction>[2][]>();
-
-/** Shares the lookups of a name, because one without an answer occupies a thread that the program's own lookups need. */
-const lookup: net.LookupFunction = (name, options, done) => {
-  const key = `${name} ${options.family} ${options.hints} ${options.all}`;
-  if (lookups.get(key)?.push(done)) return;
-  lookups.set(key, [done]);
-  dns.lookup(name, options, (...result) => {
-    const waiting = lookups.get(key)!;
-    lookups.delete(key);
-    for (const callback of waiting) callback(...result);
-  });
-};
-
 /** The asynchronous context of the module. In that of a request, the probes would fill the request's trace for ever. */
 const detached = new AsyncResource('GrammeWatch');
 
@@ -44,8 +29,10 @@ export class NodeSocket implements Socket {
 
   constructor(address: Address, options: DialOptions, handler: SocketHandler) {
     const where = { ...address, family: options.family, lookup };
-    const socket = (this.socket = open(where, options.tls));
+    const secure = options.tls;
+    const socket = (this.socket = open(where, secure));
     let failure: Error | null = null;
+    let hasOpened = false;
     const timedOut = () => Object.assign(new Error('connect ETIMEDOUT'), { code: 'ETIMEDOUT', syscall: 'connect' });
     // After a stall of this process, a connection that has been made meanwhile is noticed first.
     const giveUp = () => setImmediate(() => timer !== undefined && socket.destroy(timedOut()));
@@ -54,7 +41,8 @@ export class NodeSocket implements Socket {
       clearTimeout(timer);
       timer = undefined;
     };
-    socket.once(options.tls ? 'secureConnect' : 'connect', () => {
+    socket.once(secure ? 'secureConnect' : 'connect', () => {
+      hasOpened = true;
       stopTimer();
       socket.setNoDelay(true);
       if (typeof options.keepAlive === 'number') socket.setKeepAlive(true, options.keepAlive);
@@ -63,8 +51,9 @@ export class NodeSocket implements Socket {
     socket.on('data', (chunk: Buffer) => handler.onData(chunk));
     socket.on('error', (error: NodeJS.ErrnoException) => {
       failure ??= error;
-      if ((socket as tls.TLSSocket).authorizationError || /^ERR_SSL_/.test(error.code ?? ''))
-        certificateErrors.add(error);
+      // With `rejectUnauthorized: false`, a socket works in spite of its `authorizationError`.
+      const isRejected = (socket as tls.TLSSocket).authorizationError && !hasOpened;
+      if (isRejected || (/^ERR_SSL_/.test(error.code ?? '') && socket.bytesRead === 0)) certificateErrors.add(error);
     });
     socket.once('close', () => {
       stopTimer();
@@ -100,7 +89,10 @@ export class NodeSocket implements Socket {
 /** Returns a socket that fails by itself if the options are unusable, as with a bad key. */
 function open(where: net.TcpNetConnectOpts, secure: tls.ConnectionOptions | undefined): net.Socket {
   try {
-    return secure ? tls.connect({ ...where, ...secure }) : net.connect(where);
+    if (!secure) return net.connect(where);
+    // Node.js sends no server name by itself, and an address must not be sent as one.
+    const host = secure.host ?? where.host!;
+    return tls.connect({ ...where, ...secure, servername: secure.servername ?? (net.isIP(host) ? undefined : host) });
   } catch (error) {
     certificateErrors.add(error as Error);
     return new net.Socket().destroy(error as Error);

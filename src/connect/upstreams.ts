@@ -6,15 +6,20 @@ import type { Login } from './wire/login.ts';
 import type { Address } from './wire/ports.ts';
 
 /** An upstream lives as long as a client refers to it. */
-let known: { key: unknown; upstream: WeakRef<Upstream> }[] = [];
+let known: { key: unknown; context: unknown; upstream: WeakRef<Upstream> }[] = [];
 
 export function upstreamFor(addresses: readonly Address[], options: DialOptions, login: Login | null): Upstream {
-  const { tls, family, connectTimeout } = options;
+  const { family, connectTimeout } = options;
+  const tls = options.tls && { ...options.tls };
   const key = [addresses.map(({ host, port }) => `${host} ${port}`).sort(), tls, family, login];
   known = known.filter(({ upstream }) => upstream.deref() !== undefined);
-  let upstream = known.find((entry) => isDeepStrictEqual(entry.key, key))?.upstream.deref();
+  // Any two contexts look alike, whatever certificates they hold.
+  const context = tls?.secureContext;
+  let upstream = known
+    .find((entry) => entry.context === context && isDeepStrictEqual(entry.key, key))
+    ?.upstream.deref();
   if (upstream !== undefined) return upstream;
   upstream = new Upstream(addresses, new NodePorts({ tls, family, connectTimeout }), login);
-  known.push({ key, upstream: new WeakRef(upstream) });
+  known.push({ key, context, upstream: new WeakRef(upstream) });
   return upstream;
 }

@@ -4,9 +4,6 @@ import { readFileSync } from 'node:fs';
 import { type ConnectionOptions, createSecureContext } from 'node:tls';
 import type { ProxyOptions } from './options.ts';
 
-export const SHARED_USER =
-  'with tls-auth-clients-user, a node gives the user of --cert to every client of the proxy. Leave that directive off, or use a certificate that names no user';
-
 /** Throws if a file is missing or damaged, or if the key does not belong to the certificate. */
 export function readCertificates({ cacert, cert, key }: ProxyOptions): ConnectionOptions {
   const read = (flag: string, file: string | undefined, check = (_: Buffer): unknown => null) => {

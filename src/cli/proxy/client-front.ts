@@ -21,6 +21,8 @@ export type Limit = 'output' | 'stranger' | 'memory';
 /** What a client needs of the proxy. */
 export interface Owner {
   readonly maxOutputBytes: number;
+  /** The memory that a client takes without any buffer, in bytes. */
+  readonly clientBytes: number;
   /** Called when the memory that a client holds has changed by this many bytes. */
   onGrowth(bytes: number): void;
   onLink(address: Address, reason: MoveReason | null): void;
@@ -74,7 +76,7 @@ export class Client implements Front {
   /** Brings `counted` up to date, and returns by how much it has grown. */
   recount(): number {
     const before = this.counted;
-    this.counted = (this.circuit.isClosed ? 0 : this.circuit.bytes) + this.unreadBytes;
+    this.counted = (this.circuit.isClosed ? 0 : this.circuit.bytes + this.owner.clientBytes) + this.unreadBytes;
     return this.counted - before;
   }
 
@@ -169,7 +171,7 @@ export class Client implements Front {
 }
 
 /** Closes a socket behind its output, and discards its input until then. */
-export function endSocket(socket: Socket): void {
+function endSocket(socket: Socket): void {
   socket.resume().end(() => {
     if (socket.destroyed) return;
     const timer = setTimeout(() => socket.destroy(), LINGER_MS);

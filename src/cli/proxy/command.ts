@@ -2,7 +2,6 @@
 import type { Command } from 'commander';
 import { paceCollections } from '../../platform/os/heap.ts';
 import { addOptions, type NumberFrom, nodesOf, type ProxyOptions } from './options.ts';
-import { ProxyServer } from './proxy-server.ts';
 
 export function addProxyCommand(program: Command, numberFrom: NumberFrom): void {
   const command = program
@@ -14,6 +13,8 @@ export function addProxyCommand(program: Command, numberFrom: NumberFrom): void 
 
 async function run(hosts: string[], options: ProxyOptions): Promise<void> {
   paceCollections();
+  // The proxy is imported only here, so that the tool's other commands start faster.
+  const { ProxyServer } = await import('./proxy-server.ts');
   const proxy = new ProxyServer(nodesOf(hosts, options), options);
   const signalled = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve));
   process.on('SIGHUP', () => proxy.reload());

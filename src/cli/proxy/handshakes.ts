@@ -1,15 +1,21 @@
 /**
- * Follows the proxy's TLS handshakes with each node. An open probe outlasts the node's certificate, so only a handshake
- * shows whether a new client could use that node. A node is dialled for this purpose alone only while that is in doubt.
+ * Follows the start of the proxy's sockets to each node, and logs why one fails. An open probe outlasts the node's
+ * certificate, so only a handshake shows whether a new client could use that node. A node is dialled for this purpose
+ * alone only while that is in doubt.
  */
 import type { TLSSocket } from 'node:tls';
 import { formatAddress } from '../../base/address.ts';
 import { type DialOptions, isCertificateError, NodePorts, type NodeSocket } from '../../connect/node-ports.ts';
 import type { Address, SocketHandler } from '../../connect/wire/ports.ts';
-import type { Log } from './log.ts';
+import type { Warn } from './warnings.ts';
 
 /** The interval between two such dials, and the longest life of their sockets, in ms. */
 const RECHECK_MS = 2000;
+
+/** The first byte of an alert of TLS, and the first bytes from a node that has reached `maxclients`. */
+const TLS_ALERT = 0x15;
+const FULL = '-ERR max number of clients';
+const MAY_NEED_TLS = 'closes connections without a reply. If it speaks TLS, give the proxy --cacert or --tls';
 
 interface LastHandshake {
   /** Until when a new handshake is expected to succeed, in ms since 1970. It is 0 after a refusal. */
@@ -21,11 +27,11 @@ const nameOf = ({ host, port }: Address) => formatAddress(host, port);
 
 export class Handshakes extends NodePorts {
   private readonly last = new Map<string, LastHandshake>();
-  private readonly log: Log;
+  private readonly warn: Warn;
 
-  constructor(options: DialOptions, log: Log) {
+  constructor(options: DialOptions, warn: Warn) {
     super(options);
-    this.log = log;
+    this.warn = warn;
   }
 
   override dial(address: Address, handler: SocketHandler, purpose: 'link' | 'probe'): NodeSocket {
@@ -33,11 +39,24 @@ export class Handshakes extends NodePorts {
     const [name, socket] = [nameOf(address), made.socket as TLSSocket];
     const note = (validUntil: number) => this.last.set(name, { validUntil, checkedAt: this.now() });
     socket.once('secureConnect', () => note(Date.parse(socket.getPeerCertificate().valid_to)));
-    socket.once('error', (error) => {
-      if (!isCertificateError(error)) return;
-      note(0);
-      const advice = "Check --cacert and the node's certificate";
-      this.log.warnRarely(`tls ${name}`, `TLS with ${name} fails: ${error.message.trim()}. ${advice}`);
+    const explain = (subject: string, text: string) => this.warn(`${subject} ${name}`, text);
+    const noteSilentClose = () => {
+      if (!socket.encrypted && socket.bytesRead === 0 && socket.bytesWritten > 0)
+        explain('tls', `${name} ${MAY_NEED_TLS}`);
+    };
+    socket.once('end', noteSilentClose);
+    socket.once('data', (chunk: Buffer) => {
+      if (chunk[0] === TLS_ALERT) explain('tls', `${name} ${MAY_NEED_TLS}`);
+      else if (chunk.toString('latin1', 0, FULL.length) === FULL)
+        explain('full', `${name} is full, and refuses further connections. Raise its maxclients`);
+    });
+    socket.once('error', (error: NodeJS.ErrnoException) => {
+      if (isCertificateError(error)) {
+        note(0);
+        explain('tls', `TLS with ${name} fails: ${error.message.trim()}. Check --cacert and the node's certificate`);
+      } else if (error.syscall === 'connect' || error.syscall === 'getaddrinfo' || socket.bytesWritten === 0)
+        explain('dial', `${name} can't be reached: ${error.message || error.code}`);
+      else noteSilentClose();
     });
     return made;
   }

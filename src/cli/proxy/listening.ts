@@ -18,9 +18,12 @@ function listen(server: net.Server, where: net.ListenOptions, name: string): Pro
   });
 }
 
-/** Resolves with the address, whose port the system has chosen if `port` is 0. */
+/**
+ * Resolves with the address, whose port the system has chosen if `port` is 0.
+ * @param host `*` for all addresses of IPv4, and of IPv6 where the machine has it
+ */
 export async function listenAtPort(server: net.Server, host: string, port: number): Promise<string> {
-  await listen(server, { host, port }, formatAddress(host, port));
+  await listen(server, { host: host === '*' ? undefined : host, port }, formatAddress(host, port));
   return formatAddress(host, (server.address() as net.AddressInfo).port);
 }
 

@@ -5,6 +5,7 @@
  * the login and counts the command in a transaction. `ROLE` needs no mask, because every node answers it as a master
  * without replicas.
  */
+import { userAtInHello } from '../../connect/core/admission.ts';
 import { errorReply } from '../../connect/core/answers.ts';
 import type { CircuitOptions, Masked } from '../../connect/core/front.ts';
 import { BULK, bytesOf, ERROR, LF, VERBATIM, type Words } from '../../connect/wire/values.ts';
@@ -78,12 +79,26 @@ function rewriteHello(reply: Buffer): Buffer {
   return bytesOf(withField(withField(reply.toString('latin1'), 'mode', 'standalone'), 'role', 'master'));
 }
 
-export const MASKS: CircuitOptions['masks'] = new Map<string, (words: Words) => Masked>([
-  ['info', () => ({ rewrite: rewriteInfo })],
-  ['hello', () => ({ rewrite: rewriteHello })],
-  ['cluster', cluster],
-  ['sentinel', sentinel],
-  ['readonly', clusterOnly],
-  ['readwrite', clusterOnly],
-  ['asking', clusterOnly],
-]);
+/** Returns a login with `user` in place of the default user. Any other login stays as it is. */
+function loginAs(user: string, words: Words): Words | undefined {
+  const isHello = words[0].toLowerCase() === 'hello';
+  if (!isHello && words.length === 2) return [words[0], user, words[1]];
+  const at = isHello ? userAtInHello(words) : 1;
+  return words[at] === 'default' ? words.with(at, user) : undefined;
+}
+
+/** @param defaultUser the user of the programs that send only a password, or that name `default` */
+export function masksFor(defaultUser: string | undefined): CircuitOptions['masks'] {
+  const user = defaultUser && Buffer.from(defaultUser).toString('latin1');
+  const login = (words: Words) => ({ words: user ? loginAs(user, words) : undefined });
+  return new Map<string, (words: Words) => Masked>([
+    ['info', () => ({ rewrite: rewriteInfo })],
+    ['auth', login],
+    ['hello', (words) => ({ ...login(words), rewrite: rewriteHello })],
+    ['cluster', cluster],
+    ['sentinel', sentinel],
+    ['readonly', clusterOnly],
+    ['readwrite', clusterOnly],
+    ['asking', clusterOnly],
+  ]);
+}

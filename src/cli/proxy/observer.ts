@@ -5,14 +5,17 @@ import type { Party } from '../../connect/watch/choice.ts';
 import type { Host } from '../../connect/watch/host.ts';
 import type { Findings, Watch, Watcher } from '../../connect/watch/watch.ts';
 import type { Address } from '../../connect/wire/ports.ts';
+import type { Log } from '../../ports/log.ts';
 import type { Handshakes } from './handshakes.ts';
-import { inspect } from './inspection.ts';
-import type { Log } from './log.ts';
+import type { Warn } from './warnings.ts';
 
 /** The probes may lack their rights for this many ms before the log says so. They may borrow a login meanwhile. */
 const RIGHTS_HINT_MS = 5000;
-const RIGHTS_HINT =
-  'the probes may not run DYNAMO PROBE, so the proxy misses stop notices and the lead. Set REDIS_USERNAME and REDIS_PASSWORD to a user who may';
+const BLIND = 'so the proxy misses stop notices and the lead';
+const RIGHTS_HINTS = {
+  password: `the nodes refuse the password of the probes (WRONGPASS), ${BLIND}. Check REDIS_USERNAME and REDIS_PASSWORD`,
+  rights: `the probes may not run DYNAMO PROBE, ${BLIND}. Set REDIS_USERNAME and REDIS_PASSWORD to a user who may`,
+};
 
 const REASONS: Record<MoveReason, string> = {
   stopping: 'the node is stopping',
@@ -31,14 +34,14 @@ export class Observer implements Watcher {
   /** The node that the log has named last. */
   private host: Host | null = null;
   private lacksRightsSince: number | null = null;
-  /** The login with which each host was inspected. */
-  private readonly inspected = new Map<Host, Watch['login']>();
   private readonly watch: Watch;
   private readonly party: Party;
   private readonly ports: Handshakes;
   private readonly log: Log;
+  private readonly warn: Warn;
 
-  constructor(watch: Watch, party: Party, ports: Handshakes, log: Log) {
+  constructor(watch: Watch, party: Party, ports: Handshakes, log: Log, warn: Warn) {
+    this.warn = warn;
     this.watch = watch;
     this.party = party;
     this.ports = ports;
@@ -46,14 +49,12 @@ export class Observer implements Watcher {
   }
 
   review({ good }: Findings): void {
-    const { watch, ports, host, inspected } = this;
+    const { watch, ports } = this;
     this.hasNode = good.some(({ address }) => ports.review(address));
-    if (host !== null && good.includes(host) && inspected.get(host) !== watch.login) {
-      inspected.set(host, watch.login);
-      inspect(host.address, ports, watch.login, this.log);
-    }
-    if (!watch.hosts.some(({ lacksRights }) => lacksRights)) this.lacksRightsSince = null;
-    else if (ports.now() - (this.lacksRightsSince ??= ports.now()) >= RIGHTS_HINT_MS) this.log.warnOnce(RIGHTS_HINT);
+    const refusal = watch.hosts.map((host) => host.refusal).find((why) => why === 'password' || why === 'rights');
+    if (refusal === undefined) this.lacksRightsSince = null;
+    else if (refusal === 'password' || ports.now() - (this.lacksRightsSince ??= ports.now()) >= RIGHTS_HINT_MS)
+      this.warn(refusal, RIGHTS_HINTS[refusal]);
   }
 
   /** Logs a move when the first client has arrived at the party's new node. */
@@ -64,10 +65,10 @@ export class Observer implements Watcher {
     // A new client knows no reason, but those that are about to follow it do.
     if (reason === null && old !== null && old.links > 0) return;
     this.host = host;
-    if (old === null || reason === null) this.log.note(`the clients use ${nameOf(host)}`);
+    if (old === null || reason === null) this.log.info({}, `the clients use ${nameOf(host)}`);
     else {
       this.moves[reason]++;
-      this.log.note(`the clients move from ${nameOf(old)} to ${nameOf(host)}, because ${REASONS[reason]}`);
+      this.log.info({}, `the clients move from ${nameOf(old)} to ${nameOf(host)}, because ${REASONS[reason]}`);
     }
   }
 }

@@ -11,6 +11,7 @@ export interface ProxyOptions {
   unixsocket?: string;
   metricsPort?: number;
   metricsBind?: string;
+  defaultUser?: string;
   tls?: boolean;
   cacert?: string;
   cert?: string;
@@ -49,10 +50,11 @@ export type NumberFrom = (least: number, most?: number) => (text: string) => num
 export function addOptions(command: Command, numberFrom: NumberFrom): Command {
   return command
     .option('-p, --port <port>', 'where programs connect, without TLS', numberFrom(0, MAX_PORT), 6379)
-    .option('--bind <address>', 'the address to listen at', '127.0.0.1')
+    .option('--bind <address>', 'the address to listen at, or * for all', '127.0.0.1')
     .option('--unixsocket <path>', 'listen at this socket too')
     .option('--metrics-port <port>', 'serve /metrics and /ready there', numberFrom(0, MAX_PORT))
-    .option('--metrics-bind <address>', 'the address of --metrics-port; that of --bind unless set')
+    .option('--metrics-bind <address>', 'the address of --metrics-port, or *; that of --bind unless set')
+    .option('--default-user <name>', 'the user of a program that sends only a password, or names the user default')
     .option('--tls', 'speak TLS to the nodes; --cacert and --cert imply it')
     .option('--cacert <file>', "the nodes' authority; the system's unless set")
     .option('--cert <file>', 'the certificate to show')
@@ -65,7 +67,7 @@ export function addOptions(command: Command, numberFrom: NumberFrom): Command {
     .option('--max-request-bytes <n>', 'a longer request closes its client', bytes, 513 * MB)
     .option('--max-pending-bytes <n>', 'more unanswered requests pause their client', bytes, 16 * MB)
     .option('--max-output-bytes <n>', 'more unread output closes its client', bytes, 256 * MB)
-    .option('--max-memory-bytes <n>', 'more in all buffers closes the largest client', bytes, 1024 * MB);
+    .option('--max-memory-bytes <n>', 'more for all clients closes the largest client', bytes, 1024 * MB);
 }
 
 /** Returns the nodes that the arguments name. Throws a UsageError if the arguments are bad or contradict each other. */
@@ -75,13 +77,15 @@ export function nodesOf(hosts: readonly string[], options: ProxyOptions): Nodes 
   if (options.metricsBind !== undefined && options.metricsPort === undefined)
     throw new UsageError('--metrics-bind needs --metrics-port');
   if (options.bind === '' || options.metricsBind === '') throw new UsageError('the address to listen at is empty');
+  if (options.defaultUser === '') throw new UsageError('the name of --default-user is empty');
   const { addresses, options: carried } = read(hosts.flatMap((entry) => entry.split(',')));
   if (carried.username || carried.password || carried.db)
     throw new UsageError(
       'a host must name no login and no database. Clients choose their own, and the probes use REDIS_USERNAME and REDIS_PASSWORD',
     );
   const isSecure = Boolean(options.tls || carried.tls) || options.cacert !== undefined || options.cert !== undefined;
-  return { addresses, login: loginOf(process.env['REDIS_USERNAME'], process.env['REDIS_PASSWORD']), isSecure };
+  const { REDIS_USERNAME: user, REDIS_PASSWORD: password } = process.env;
+  return { addresses, login: loginOf(user || (password && options.defaultUser), password), isSecure };
 }
 
 function read(hosts: readonly string[]) {

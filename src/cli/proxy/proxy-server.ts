@@ -2,26 +2,31 @@
  * The proxy, which is the second front of the client core (`connect/core`). It gives each accepted socket a circuit. All
  * circuits form one party, so they use one node and move together.
  */
-import type * as http from 'node:http';
 import net from 'node:net';
 import type { ConnectionOptions } from 'node:tls';
-import { isLoopback } from '../../base/address.ts';
+import { formatAddress, isLoopback } from '../../base/address.ts';
 import { errorReply } from '../../connect/core/answers.ts';
-import { Circuit, GapError } from '../../connect/core/circuit.ts';
+import { Circuit } from '../../connect/core/circuit.ts';
 import type { CircuitOptions, Front, MoveReason } from '../../connect/core/front.ts';
+import { IdlePool } from '../../connect/core/idle-pool.ts';
+import { GapError } from '../../connect/core/lifecycle.ts';
 import { Upstream } from '../../connect/core/upstream.ts';
 import { Party } from '../../connect/watch/choice.ts';
 import type { Address } from '../../connect/wire/ports.ts';
-import { readCertificates, SHARED_USER } from './certificates.ts';
-import { Client, endSocket, type Limit, type Owner } from './client-front.ts';
+import { type HttpPages, servePages } from '../../platform/net/http.ts';
+import { openReadableLog } from '../../platform/os/log.ts';
+import { openFilesLimit } from '../../platform/os/system.ts';
+import { type Capacity, CLIENT_BYTES, capacityOf } from './capacity.ts';
+import { readCertificates } from './certificates.ts';
+import { Client, type Limit, type Owner } from './client-front.ts';
 import { Clients } from './clients.ts';
 import { Handshakes } from './handshakes.ts';
 import { listenAtPath, listenAtPort } from './listening.ts';
-import { Log } from './log.ts';
-import { MASKS } from './masks.ts';
-import { metricsServer, type Readings } from './metrics.ts';
+import { masksFor } from './masks.ts';
+import { pagesOf, type Readings } from './metrics.ts';
 import { nameOf, Observer } from './observer.ts';
 import type { Nodes, ProxyOptions } from './options.ts';
+import { rareWarnings } from './warnings.ts';
 
 /** How long connecting to a node may take, in ms. */
 const CONNECT_MS = 2000;
@@ -40,14 +45,18 @@ const LIMITS: Record<Limit, string> = {
 
 export class ProxyServer implements Owner {
   readonly maxOutputBytes: number;
+  readonly clientBytes: number;
   private doubts = 0;
   private isStopping = false;
   private readonly dropped = { clients: 0, output: 0, stranger: 0, memory: 0, gap: 0, node: 0 };
   private readonly listeners: net.Server[] = [];
-  private pages: http.Server | null = null;
+  private pages: HttpPages | null = null;
   /** `NodePorts` reads this object for each new socket. */
   private readonly dial: { tls?: ConnectionOptions; connectTimeout: number; keepAlive: number };
-  private readonly log = new Log();
+  private readonly log = openReadableLog();
+  private readonly warn = rareWarnings(this.log);
+  private readonly capacity: Capacity;
+  private readonly pool: IdlePool;
   private readonly party = new Party(true);
   private readonly ports: Handshakes;
   private readonly upstream: Upstream;
@@ -59,11 +68,14 @@ export class ProxyServer implements Owner {
   constructor({ addresses, login, isSecure }: Nodes, options: ProxyOptions) {
     this.options = options;
     this.maxOutputBytes = options.maxOutputBytes;
+    this.clientBytes = CLIENT_BYTES[isSecure ? 'secure' : 'plain'];
+    this.capacity = capacityOf(options, this.clientBytes, addresses.length, openFilesLimit());
     const tls = isSecure ? readCertificates(options) : undefined;
     this.dial = { tls, connectTimeout: CONNECT_MS, keepAlive: KEEP_ALIVE_MS };
-    this.ports = new Handshakes(this.dial, this.log);
-    this.upstream = new Upstream(addresses, this.ports, login);
-    this.observer = new Observer(this.upstream.watch, this.party, this.ports, this.log);
+    this.ports = new Handshakes(this.dial, this.warn);
+    this.pool = new IdlePool(this.ports);
+    this.upstream = new Upstream(addresses, this.ports, login, this.pool);
+    this.observer = new Observer(this.upstream.watch, this.party, this.ports, this.log, this.warn);
     this.clients = new Clients(options.maxMemoryBytes);
     const common: CircuitOptions = {
       patienceMs: options.waitMs,
@@ -73,28 +85,33 @@ export class ProxyServer implements Owner {
       afterGap: options.resubscribe ? 'resubscribe' : 'close',
       maxRequestBytes: options.maxRequestBytes,
       maxPendingBytes: options.maxPendingBytes,
-      masks: MASKS,
+      masks: masksFor(options.defaultUser),
+      showsCertificate: options.cert !== undefined,
     };
     this.circuitOptions = { local: { ...common, guard: 'local' }, remote: { ...common, guard: 'remote' } };
   }
 
   async start(): Promise<void> {
-    const { bind, port, unixsocket, metricsPort, metricsBind = bind, cert } = this.options;
-    const { log, upstream } = this;
-    if (cert !== undefined) log.warn(SHARED_USER);
-    upstream.watch.join(this.observer);
+    const { bind, port, unixsocket, metricsPort, metricsBind = bind } = this.options;
+    const { log, upstream, capacity } = this;
     const places = [await listenAtPort(this.listener(guardOf), bind, port)];
     if (unixsocket !== undefined) {
       const listener = this.listener(() => 'local');
       places.push(await listenAtPath(listener, unixsocket));
     }
     if (metricsPort !== undefined) {
-      this.pages = metricsServer(() => this.readings());
-      log.note(`metrics are at http://${await listenAtPort(this.pages, metricsBind, metricsPort)}/metrics`);
+      this.pages = await servePages(
+        pagesOf(() => this.readings()),
+        metricsBind,
+        metricsPort,
+      );
+      log.info({}, `metrics are at http://${formatAddress(metricsBind, this.pages.port)}/metrics`);
     }
-    const onError = (error: Error) => log.warnRarely('accept', `a connection was not accepted: ${error.message}`);
-    for (const server of [...this.listeners, this.pages]) server?.on('error', onError);
-    log.note(`ready at ${places.join(' and ')}, for ${upstream.watch.hosts.map(nameOf).sort().join(' ')}`);
+    const onError = (error: Error) => this.warn('accept', `a connection was not accepted: ${error.message}`);
+    for (const server of this.listeners) server.on('error', onError);
+    log.info({}, `ready at ${places.join(' and ')}, for ${upstream.watch.hosts.map(nameOf).sort().join(' ')}`);
+    if (capacity.warning !== null) log.warn({}, capacity.warning);
+    upstream.watch.join(this.observer);
   }
 
   private listener(guard: typeof guardOf): net.Server {
@@ -108,16 +125,16 @@ export class ProxyServer implements Owner {
 
   private accept(socket: net.Socket, options: CircuitOptions): void {
     const { all } = this.clients;
-    if (all.size < this.options.maxClients) {
+    if (all.size < this.capacity.maxClients) {
       all.add(
         new Client(socket, this, (front: Front) => new Circuit(this.upstream, this.party, this.ports, front, options)),
       );
       return;
     }
     this.dropped.clients++;
-    this.log.warnRarely('clients', 'a client was refused, because --max-clients is reached');
-    socket.on('error', () => {}).write(TOO_MANY);
-    endSocket(socket);
+    this.warn('clients', `a client was refused, because ${all.size} are connected (--max-clients)`);
+    // As in Redis, the socket does not wait for the program's close, because it holds an open file.
+    socket.on('error', () => {}).end(TOO_MANY, () => socket.destroy());
   }
 
   /** Reads the certificates again. They apply to all later sockets. */
@@ -125,9 +142,10 @@ export class ProxyServer implements Owner {
     if (this.dial.tls === undefined) return;
     try {
       this.dial.tls = readCertificates(this.options);
-      this.log.note('the certificates were reloaded');
+      this.pool.clear();
+      this.log.info({}, 'the certificates were reloaded');
     } catch (error) {
-      this.log.warn(`the old certificates stay in use, because ${(error as Error).message}`);
+      this.log.warn({}, `the old certificates stay in use, because ${(error as Error).message}`);
     }
   }
 
@@ -142,7 +160,8 @@ export class ProxyServer implements Owner {
     await clients.emptied(ABORT_MS);
     for (const client of clients.all) client.destroy();
     this.upstream.watch.leave(this.observer);
-    this.pages?.close().closeAllConnections();
+    this.pool.clear();
+    this.pages?.close();
   }
 
   private readings(): Readings {
@@ -151,10 +170,10 @@ export class ProxyServer implements Owner {
       ready: Number(observer.hasNode && !this.isStopping),
       clients: clients.all.size,
       buffer_bytes: clients.bytes,
-      node_links: ['node', Object.fromEntries(this.upstream.watch.hosts.map((host) => [nameOf(host), host.links]))],
-      moves_total: ['reason', observer.moves],
+      node_links: Object.fromEntries(this.upstream.watch.hosts.map((host) => [nameOf(host), host.links])),
+      moves_total: observer.moves,
       in_doubt_total: this.doubts,
-      dropped_clients_total: ['reason', this.dropped],
+      dropped_clients_total: this.dropped,
     };
   }
 
@@ -175,16 +194,16 @@ export class ProxyServer implements Owner {
   onFailure(error: Error): void {
     const reason = error instanceof GapError ? 'gap' : 'node';
     this.dropped[reason]++;
-    this.log.warnRarely(reason, `a client was closed: ${error.message}`);
+    this.warn(reason, `a client was closed: ${error.message}`);
   }
 
   onWarning(error: Error): void {
-    this.log.warnRarely('rights', `a client has lost a subscription or its tracking: ${error.message}`);
+    this.warn('rights', `a client has lost a subscription or its tracking: ${error.message}`);
   }
 
   onLimit(client: Client, limit: Limit): void {
     this.dropped[limit]++;
-    this.log.warnRarely(limit, `a client at ${client.peer} was closed, because ${LIMITS[limit]}`);
+    this.warn(limit, `a client at ${client.peer} was closed, because ${LIMITS[limit]}`);
   }
 
   onGone(client: Client): void {

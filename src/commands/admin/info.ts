@@ -262,7 +262,7 @@ function persistenceSection(c: CommandContext): Fields {
   ];
 }
 
-function statsSection({ server, table }: CommandContext): Fields {
+function statsSection({ server, table, client }: CommandContext): Fields {
   const { stats, keys } = server;
   const denied = server.aclLog.counts;
   const commandUsec = table.all.reduce((usec, { stat }) => usec + stat.totalUsec(), 0);
@@ -296,9 +296,9 @@ function statsSection({ server, table }: CommandContext): Fields {
     ['current_eviction_exceeded_time', 0],
     ['keyspace_hits', keys.stats.hits],
     ['keyspace_misses', keys.stats.misses],
-    ['pubsub_channels', server.channels.nameCount(CHANNEL)],
-    ['pubsub_patterns', server.channels.nameCount(PATTERN)],
-    ['pubsubshard_channels', server.channels.nameCount(SHARD)],
+    ['pubsub_channels', server.channels.nameCount(CHANNEL, client)],
+    ['pubsub_patterns', server.channels.nameCount(PATTERN, client)],
+    ['pubsubshard_channels', server.channels.nameCount(SHARD, client)],
     ['latest_fork_usec', 0],
     ['total_forks', 0],
     ['migrate_cached_sockets', 0],

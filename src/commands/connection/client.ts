@@ -97,6 +97,7 @@ function capa({ argv, client, out }: CommandContext): void {
   for (let i = 2; i < argv.argc; i++) {
     if (argv.is(i, 'GOODBYE')) client.wantsGoodbye = true;
     else if (argv.is(i, 'MESSAGE-IDS')) client.wantsMessageIds = true;
+    else if (argv.is(i, 'WHOLE-CLUSTER')) client.wantsWholeCluster = true;
   }
   out.ok();
 }
@@ -177,7 +178,8 @@ export const clientCommands: CommandSpec[] = [
       arity: -3,
       since: '8.0.0',
       syntax: 'capability [capability ...]',
-      summary: 'Announces what the client can do. The words `goodbye` and `message-ids` ask for further pushes.',
+      summary:
+        'Announces what the client can do. The words `goodbye` and `message-ids` ask for further pushes, and `whole-cluster` for the keys and subscribers of all nodes, without `MOVED`. Every user may run it.',
       handler: capa,
     }),
     sub({

@@ -60,11 +60,12 @@ const publish = (kind: Kind) => (c: CommandContext) => {
 };
 
 const listChannels = (kind: Kind) => (c: CommandContext) => {
+  const { client } = c;
   const { channels } = c.server;
   const pattern = c.argv.argc > 2 ? c.argv.str(2) : null;
   replyInformed(c, (out) => {
     const names = channels
-      .names(kind)
+      .names(kind, client)
       .filter((name) => name !== MOVING && (pattern === null || globMatch(pattern, name)));
     replyValue(out, names);
   });
@@ -80,6 +81,7 @@ function isCountedByMaster({ client, server }: CommandContext): boolean {
 }
 
 const countSubscribers = (kind: Kind) => (c: CommandContext) => {
+  const { client } = c;
   const { channels } = c.server;
   const names = c.argv.strings(2);
   if (isCountedByMaster(c))
@@ -88,7 +90,7 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
       names.flatMap((name) => [name, 0]),
     );
   const countNow = () => {
-    const all = channels.subscriberCounts(kind, names);
+    const all = channels.subscriberCounts(kind, names, client);
     return names.flatMap((name, i) => [name, all[i]]);
   };
   const heard = c.whole === c.argv ? informed(c) : null;
@@ -99,7 +101,7 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
   const countAtRest = async () => {
     const end = clock.monotonic() + MOVE_MS;
     await heard;
-    while (channels.subscriberCounts(CHANNEL, [MOVING])[0] > 0 && clock.monotonic() < end) {
+    while (channels.subscriberCounts(CHANNEL, [MOVING], client)[0] > 0 && clock.monotonic() < end) {
       await cluster.sleep(POLL_MS);
       await awaitPeerBarrier(cluster);
     }
@@ -109,9 +111,10 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
 };
 
 function countPatterns(c: CommandContext): void {
+  const { client } = c;
   const { channels } = c.server;
   if (isCountedByMaster(c)) c.out.int(0);
-  else replyInformed(c, (out) => out.int(channels.nameCount(PATTERN)));
+  else replyInformed(c, (out) => out.int(channels.nameCount(PATTERN, client)));
 }
 
 const LISTENING = ['pubsub', 'noscript', 'loading', 'stale'] as const;

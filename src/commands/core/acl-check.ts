@@ -34,7 +34,7 @@ export function denialOf(rights: Rights, found: Command, argv: Argv, table: Comm
   for (const selector of rights.selectors) {
     let reason: Denial['reason'] | null = null;
     let at = 0;
-    if (!command.noAuth && !selector.mayCall(command, argv)) reason = 'command';
+    if (!command.needsNoRight && !selector.mayCall(command, argv)) reason = 'command';
     else if (found.keyed && !selector.allKeys) {
       if (found.onlyKey > 0)
         at = selector.mayUse(argv.str(found.onlyKey), found.onlyKeyNeeds(argv)) ? 0 : found.onlyKey;

@@ -88,6 +88,8 @@ export class Command implements RuledCommand {
   /** A call with at most this many arguments is fast regardless of the key's size. Only a sample of such calls is timed. */
   readonly briefArgc: number;
   readonly noAuth: boolean;
+  /** True if every user may run the command. Without `CLIENT CAPA`, `connect` could show a user only a part of the keys. */
+  readonly needsNoRight: boolean;
   readonly noScript: boolean;
   readonly skipMonitor: boolean;
   readonly skipSlowlog: boolean;
@@ -153,6 +155,7 @@ export class Command implements RuledCommand {
     const isFast = has('fast') || spec.name === 'set';
     this.briefArgc = !isFast ? 0 : spec.syntax === 'key [count]' ? 2 : MANY_ARGUMENTS;
     this.noAuth = has('no_auth');
+    this.needsNoRight = this.noAuth || this.fullName === 'client|capa';
     this.noScript = has('noscript');
     this.skipMonitor = has('skip_monitor') || has('admin');
     this.skipSlowlog = has('skip_slowlog');

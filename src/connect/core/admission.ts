@@ -2,11 +2,12 @@
  * Guards against programs that have not logged in. A node sees only the proxy, so its own guards do not apply.
  *
  * - A program may make its circuit hold only `MAX_STRANGER_BYTES` until a node has let it run a command.
- * - A program on another machine must log in first, as the protected mode of a node would demand.
+ * - A program on another machine must log in first, and never as a default user without a password, as the protected mode
+ *   of a node would demand.
  */
 
 import type { Login } from '../wire/login.ts';
-import { decode, ERROR } from '../wire/values.ts';
+import { decode, ERROR, type Words } from '../wire/values.ts';
 import { errorReply } from './answers.ts';
 import type { CircuitOptions } from './front.ts';
 import type { Step } from './link.ts';
@@ -20,8 +21,21 @@ const DENIED = errorReply(
   'DENIED The proxy serves a client on another machine only after a login, and the default user of the nodes has no password',
 );
 
-export const isLogin = (request: Request) =>
-  request.name === 'auth' || (request.name === 'hello' && request.words.slice(2).some((word) => /^auth$/i.test(word)));
+/** Returns the position of the user's name in a `HELLO`, or -1 if it does not log in. */
+export function userAtInHello(words: Words): number {
+  for (let at = 2; at < words.length; at += 2) if (words[at].toLowerCase() === 'auth') return at + 1;
+  return -1;
+}
+
+/** Returns the user as whom a request logs in, or null if it is no login. */
+function userOf(request: Request): string | null {
+  if (request.name !== 'auth' && request.name !== 'hello') return null;
+  const { words } = request;
+  if (request.name === 'auth') return words.length > 2 ? words[1] : 'default';
+  return words[userAtInHello(words)] ?? null;
+}
+
+export const isLogin = (request: Request) => userOf(request) !== null;
 
 export class Admission {
   /** True once the program is known to have the right to run commands. */
@@ -45,13 +59,15 @@ export class Admission {
       this.isNodeOpen = !isRefusal(reply, 'NOAUTH');
       return true;
     };
-    return this.guard === 'remote' && !this.isAdmitted ? [step(['PING'], note)] : [];
+    return this.guard === 'remote' ? [step(['PING'], note)] : [];
   }
 
   /** Returns the answer to a request that must not reach a node, or null. */
   refusalOf(request: Request): Buffer | null {
-    if (this.isAdmitted || this.guard !== 'remote' || isLogin(request)) return null;
-    return this.isNodeOpen ? DENIED : NO_LOGIN;
+    if (this.guard !== 'remote') return null;
+    const user = userOf(request);
+    if (user !== null) return user === 'default' && this.isNodeOpen ? DENIED : null;
+    return this.isAdmitted ? null : this.isNodeOpen ? DENIED : NO_LOGIN;
   }
 
   /** Returns a hidden request whose reply shows whether the program may run commands. */
@@ -69,10 +85,9 @@ export class Admission {
   /** @param login the circuit's login after this reply */
   onReply(request: Request, buf: Buffer, start: number, login: Login | null): void {
     const error = buf[start] === ERROR ? decode(buf, start) : null;
-    const isDefault = login?.length === 1 || login?.[0] === 'default';
     // The replies before that of `RESET` still belong to the old login.
     if (this.reset !== null) this.reset = request === this.reset ? null : this.reset;
-    else if (this.guard === 'remote') this.isAdmitted = login !== null && !(isDefault && this.isNodeOpen);
+    else if (this.guard === 'remote') this.isAdmitted = login !== null;
     else this.isAdmitted ||= !request.isLocal && (error === null || isRefusal(error, 'NOPERM'));
     this.isRefused = !this.isAdmitted && (isRefusal(error, 'NOAUTH') || isRefusal(error, 'DENIED'));
   }

@@ -12,6 +12,9 @@ export const IN_DOUBT = errorReply(LOST_LINK);
 export const NOT_REPEATED = errorReply(
   'ABORTED the connection was lost before the reply, and the command was not sent again; it has changed nothing',
 );
+export const ABANDONED = errorReply(
+  'ABORTED the connection was closed while the command waited for a node; it has changed nothing',
+);
 export const LOST_MULTI = errorReply(
   'ABORTED the connection was lost during the transaction, which has changed nothing',
 );

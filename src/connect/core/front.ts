@@ -48,7 +48,7 @@ export interface Masked {
   /** The request that is sent in its place. */
   readonly words?: Words;
   /** Gets the whole reply, also if that is an error, and returns the one for the program. */
-  readonly rewrite: (reply: Buffer) => Buffer;
+  readonly rewrite?: (reply: Buffer) => Buffer;
 }
 
 export interface CircuitOptions {
@@ -71,6 +71,8 @@ export interface CircuitOptions {
   readonly maxPendingBytes: number;
   /** Set for a program that the front does not trust (`admission.ts`). */
   readonly guard?: 'local' | 'remote';
+  /** True if the sockets show a certificate of the front. A link then gives up the user that a node grants for it. */
+  readonly showsCertificate?: boolean;
   /** The texts and SHA1s of scripts that only read. */
   readonly readOnlyScripts?: ReadonlySet<string>;
   /** For the first word of a request in lower case, the function that may change it. */

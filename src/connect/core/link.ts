@@ -2,7 +2,7 @@
 
 import type { Host } from '../watch/host.ts';
 import { Framer, Parts } from '../wire/framer.ts';
-import type { Ports, Socket, Timer } from '../wire/ports.ts';
+import type { Ports, Socket, SocketHandler, Timer } from '../wire/ports.ts';
 import { decode, NodeError, type Value } from '../wire/values.ts';
 import { LinkSession } from './link-session.ts';
 import type { Request } from './request.ts';
@@ -10,6 +10,28 @@ import type { WatchState } from './settings.ts';
 
 /** After this side has closed, the link ends when it has read nothing for this many ms. */
 const LINGER_MS = 1500;
+
+/** A link that has been open for this many ms has worked, even if it had no request. */
+const SETTLED_IN_MS = 100;
+
+/** The error of a link that the watch has given up. */
+export class SilenceError extends Error {}
+
+/** A socket whose handler can be replaced, so that it can serve one link after another. */
+export interface Channel {
+  readonly socket: Socket;
+  handler: SocketHandler;
+}
+
+function dialChannel(host: Host, ports: Ports, handler: SocketHandler): Channel {
+  const passOn = {
+    onOpen: () => channel.handler.onOpen(),
+    onData: (chunk: Buffer) => channel.handler.onData(chunk),
+    onClose: (error: Error | null) => channel.handler.onClose(error),
+  };
+  const channel: Channel = { socket: ports.dial(host.address, passOn, 'link'), handler };
+  return channel;
+}
 
 /** A hidden command that prepares a link. */
 export interface Step {
@@ -46,6 +68,10 @@ export class Link {
   /** True if it has received anything since the last review, and the time of the last review that has found so. */
   hasHeard = false;
   heardAt: number;
+  /** True if the socket has served another program before. */
+  readonly isReused: boolean;
+  /** True if the link finds out for all circuits whether its host accepts connections again (`watch/dials.ts`). */
+  readonly isTrial: boolean;
   /** True if the node has answered any command. */
   hasAnswered = false;
   /** True if the node has said that no command without a reply has run, by a goodbye or by refusing the link. */
@@ -55,8 +81,10 @@ export class Link {
   id: number | null = null;
   /** The id that the node has announced for the next message, or ''. */
   messageId = '';
-  /** Whether the node has been asked for a goodbye. A node refuses that before the login. */
-  greeting: 'due' | 'sent' | 'refused' = 'due';
+  /** True if `GREETING` has left since the last login. A node refuses it before a login. */
+  isGreeted = false;
+  /** True if the program has changed the node's connection in a way that `RESET` does not undo. */
+  isSpoiled = false;
   /** `watch`, `isCaching` and `blocker` follow the requests as they are sent, and not as they are answered. */
   watch: WatchState = 'none';
   /** True between `CLIENT CACHING` and the command that it applies to. */
@@ -70,25 +98,32 @@ export class Link {
   isMarked = false;
   /** True if the link has been written to since its process last read its sockets after a stall. */
   hasWrittenBlind = false;
+  /** True while the link counts as one of its host's dials. */
+  private isDialing: boolean;
   private isPaused = false;
   private reads = 0;
   private steps: readonly Step[] = [];
   private stepAt = 0;
   private afterSteps = () => {};
   private timer: Timer | null = null;
+  private readonly channel: Channel;
   private readonly ports: Ports;
 
-  constructor(host: Host, ports: Ports, listener: LinkListener) {
+  /** @param idle an open socket to the host, or null for a new one */
+  constructor(host: Host, ports: Ports, listener: LinkListener, idle: Channel | null) {
     this.host = host;
     this.ports = ports;
     this.heardAt = ports.now();
+    this.isReused = idle !== null;
+    this.isDialing = idle === null;
+    this.isTrial = this.isDialing && host.dials.isFailing;
     host.links++;
-    host.dials.begin();
+    if (this.isDialing) host.dials.begin();
     const handler = {
       onOpen: () => {
         if (this.phase === 'closed') return;
         this.phase = 'restoring';
-        host.dials.end();
+        if (!this.isTrial) this.endDial();
         listener.onLinkOpen(this);
       },
       onData: (chunk: Buffer) => {
@@ -97,11 +132,46 @@ export class Link {
         if (this.phase !== 'closed') listener.onLinkData(this, chunk);
       },
       onClose: (error: Error | null) => {
-        this.close(error);
+        this.close(error, true);
         listener.onLinkClose(this);
       },
     };
-    this.socket = ports.dial(host.address, handler, 'link');
+    this.channel = idle === null ? dialChannel(host, ports, handler) : Object.assign(idle, { handler });
+    this.socket = this.channel.socket;
+    if (idle !== null) ports.soon(handler.onOpen);
+  }
+
+  private endDial(): void {
+    if (this.isDialing) this.host.dials.end();
+    this.isDialing = false;
+  }
+
+  /** Notes a reply that is no refusal of the connection. */
+  noteAnswer(): void {
+    if (this.hasAnswered) return;
+    this.hasAnswered = true;
+    this.endDial();
+    if (!this.isReused) this.host.dials.onSuccess();
+  }
+
+  /** True if the link has taken requests, and its node has not turned it away. */
+  get hasWorked(): boolean {
+    return (
+      this.openedAt >= 0 && (this.hasAnswered || (!this.isSettled && this.ports.now() - this.openedAt > SETTLED_IN_MS))
+    );
+  }
+
+  /** True if nothing but the requests without a reply keeps the socket from serving another program. */
+  get isReusable(): boolean {
+    return this.phase === 'open' && !this.isSettled && !this.isSpoiled && this.firstByte === 0;
+  }
+
+  /** Ends the link without closing its socket, which it returns. The listener is not told. */
+  release(): Channel {
+    this.setPaused(false);
+    this.phase = 'closed';
+    this.host.links--;
+    return this.channel;
   }
 
   get hasSteps(): boolean {
@@ -146,10 +216,14 @@ export class Link {
     else this.socket.resume();
   }
 
-  /** Closes the link at once. Its listener is told later. */
-  close(error: Error | null = null): void {
+  /**
+   * Closes the link at once. Its listener is told later.
+   * @param isFailure false if the circuit merely has no further use for the link
+   */
+  close(error: Error | null = null, isFailure = error !== null): void {
     if (this.phase === 'closed') return;
-    if (this.phase === 'dialing') this.host.dials.end();
+    this.endDial();
+    if (isFailure && !this.hasAnswered && !this.hasWorked && !this.isReused) this.host.dials.onFailure(error);
     this.phase = 'closed';
     this.error = error;
     this.host.links--;

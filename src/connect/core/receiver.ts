@@ -7,8 +7,7 @@ import { ARRAY, decode, ERROR, fieldOf, firstWord, NodeError, PUSH, SIMPLE, type
 import { HeardIds } from './heard-ids.ts';
 import type { Link } from './link.ts';
 import type { Request, Transaction } from './request.ts';
-import { REQUEST_BYTES } from './request-queue.ts';
-import { isRefusal } from './restore.ts';
+import { bytesKeptBy } from './request-queue.ts';
 import type { Sender } from './sender.ts';
 import type { CircuitState } from './state.ts';
 
@@ -97,7 +96,7 @@ export class Receiver {
       queue.markSent();
       this.complete(link.blocker, buf, start, end);
     } else if (link === this.state.link && !this.isTurnedAway(link, buf, start)) {
-      link.hasAnswered = true;
+      link.noteAnswer();
       if (link.hasSteps) link.onStepReply(buf.subarray(start, end));
       else if (CONFIRMATION.test(word)) this.onConfirmation(request, word, buf, start, end);
       else if (request !== undefined) this.complete(request, buf, start, end);
@@ -180,6 +179,7 @@ export class Receiver {
     if (transaction === null || request === transaction.last)
       tracking.caching = request.name === 'client|caching' && !isError ? request.words : null;
     this.noteAdmission(request, buf, start);
+    request.onReply?.(buf, start);
     if (!request.isHidden && reply !== null) output.pass(reply);
     else if (!request.isHidden) output.pass(buf, start, end);
     if (link?.blocker === request) link.blocker = null;
@@ -195,9 +195,8 @@ export class Receiver {
   private noteReply(request: Request, buf: Buffer, start: number): void {
     const { settings, confirmations, link } = this.state;
     const { kind, name } = request;
-    if (name === 'greeting') {
-      if (link !== null && isRefusal(decode(buf, start), 'NOAUTH')) link.greeting = 'refused';
-    } else if (name === 'session') {
+    if (name === 'greeting') return;
+    if (name === 'session') {
       if (!request.isLocal) link?.session.onReply(decode(buf, start));
     } else if (buf[start] === ERROR) return;
     else if (kind === 'watch') settings.watch = request.isLocal || settings.watch === 'lost' ? 'lost' : 'active';
@@ -220,7 +219,6 @@ export class Receiver {
     const { login } = settings;
     if (login === null || (name !== 'auth' && name !== 'hello')) return;
     upstream.watch.offerLogin(login);
-    if (link?.greeting === 'refused') link.greeting = 'due';
   }
 
   private noteQueued(request: Request, transaction: Transaction, isError: boolean): void {
@@ -232,7 +230,7 @@ export class Receiver {
     else {
       if (isNoted(request) || request.rewrite !== null) transaction.noted.set(transaction.length, request);
       transaction.length++;
-      transaction.queuedBytes += request.end - request.start + REQUEST_BYTES;
+      transaction.queuedBytes += bytesKeptBy(request, transaction.queued?.at(-1));
       if (transaction.queuedBytes > options.maxPendingBytes) transaction.queued = null;
       transaction.queued?.push(request);
     }

@@ -2,9 +2,17 @@
 import type { Request } from './request.ts';
 
 /** The memory of a request beside its own bytes. */
-export const REQUEST_BYTES = 160;
+const REQUEST_BYTES = 160;
 /** The list is moved to its front when more than this many places, and half of all, are unused. */
 const MAX_UNUSED = 4096;
+
+const sharesMemory = ({ buf }: Request, other: Request | undefined) =>
+  other !== undefined && (buf === other.buf || buf.buffer === other.buf.buffer);
+
+/** Returns the memory that a request adds to that of the one before it. A request keeps all of its chunk of input. */
+export function bytesKeptBy(request: Request, previous: Request | undefined): number {
+  return REQUEST_BYTES + (sharesMemory(request, previous) ? 0 : request.buf.buffer.byteLength);
+}
 
 export class RequestQueue {
   /** The memory that the requests take, in bytes. */
@@ -50,16 +58,27 @@ export class RequestQueue {
     return this.sent < this.list.length ? this.list[this.sent] : undefined;
   }
 
+  /** The latest request, or undefined. */
+  get last(): Request | undefined {
+    return this.isEmpty ? undefined : this.list[this.list.length - 1];
+  }
+
   push(request: Request): void {
-    this.bytes += request.end - request.start + REQUEST_BYTES;
+    const { last } = this;
+    // A chunk is freed with its last request, so that one carries its size.
+    if (sharesMemory(request, last) && last!.chunkBytes > 0) {
+      request.chunkBytes = last!.chunkBytes;
+      last!.chunkBytes = 0;
+    } else this.bytes += request.chunkBytes = request.buf.buffer.byteLength;
+    this.bytes += REQUEST_BYTES;
     if (request.kind === 'subscribe') this.subscribing.add(request);
     request.turn = request.kind === 'subscribe' ? ++this.order.turn : this.order.turn;
     this.list.push(request);
   }
 
-  /** Adds a request before those that have not been sent. */
+  /** Adds a short request of the core's own before those that have not been sent. */
   pushNext(request: Request): void {
-    this.bytes += request.end - request.start + REQUEST_BYTES;
+    this.bytes += REQUEST_BYTES;
     this.list.splice(this.sent, 0, request);
   }
 
@@ -70,7 +89,7 @@ export class RequestQueue {
   /** Removes the oldest request, which must have been sent. */
   shift(): void {
     const request = this.list[this.head]!;
-    this.bytes -= request.end - request.start + REQUEST_BYTES;
+    this.bytes -= request.chunkBytes + REQUEST_BYTES;
     if (request.kind === 'subscribe') this.subscribing.delete(request);
     this.list[this.head++] = undefined;
     if (this.head < this.list.length && (this.head <= MAX_UNUSED || 2 * this.head < this.list.length)) return;
@@ -84,6 +103,10 @@ export class RequestQueue {
     const sent = this.list.slice(this.head, this.sent) as Request[];
     this.sent = this.head;
     return sent;
+  }
+
+  unsent(): Request[] {
+    return this.list.slice(this.sent) as Request[];
   }
 
   all(): Request[] {

@@ -15,6 +15,8 @@ import type { Scripts } from './scripts.ts';
 
 /** The longest inline command, in bytes, as in Redis. */
 const MAX_INLINE_BYTES = 64 * 1024;
+/** The longest request of those whose words the core must read, such as `SUBSCRIBE` and `BLPOP`, in bytes. */
+export const MAX_DECODED_BYTES = 16 * 1024 * 1024;
 
 export class RequestReader {
   /** True once nothing further of the program is read. */
@@ -27,8 +29,10 @@ export class RequestReader {
   private readonly queue: RequestQueue;
   private readonly scripts: Scripts;
   private readonly options: CircuitOptions;
+  private readonly admission: { readonly isAdmitted: boolean };
 
-  constructor(queue: RequestQueue, scripts: Scripts, options: CircuitOptions) {
+  constructor(queue: RequestQueue, scripts: Scripts, options: CircuitOptions, admission = { isAdmitted: true }) {
+    this.admission = admission;
     this.queue = queue;
     this.scripts = scripts;
     this.options = options;
@@ -77,7 +81,17 @@ export class RequestReader {
       const words = end - start > MAX_INLINE_BYTES ? undefined : splitInline(buf.toString('latin1', start, end));
       if (!words) this.refuse(words === null ? 'unbalanced quotes in request' : 'too big inline request');
       else if (words.length > 0) this.acceptWhole(encode(words));
-    } else if (hasWords(buf, start, end)) this.admit(this.masked(this.requestOf(buf, start, end)));
+    } else if (hasWords(buf, start, end)) {
+      const request = this.requestOf(buf, start, end);
+      if (end - start > MAX_DECODED_BYTES && this.isDecoded(request)) this.refuse('the request is too large');
+      else this.admit(this.masked(request));
+    }
+  }
+
+  private isDecoded({ name, kind }: Request): boolean {
+    return (
+      (kind !== 'read' && kind !== 'write') || name.startsWith('xread') || !!this.options.masks?.has(name.split('|')[0])
+    );
   }
 
   private acceptWhole(buf: Buffer): void {
@@ -88,23 +102,31 @@ export class RequestReader {
     const { name, kind, needs } = spellingOf(firstWord(buf, start, end));
     const request = new Request(name, kind, buf, start, end);
     if (needs === 'script') this.noteScript(request);
-    else if (needs === 'options' && timeoutAt(name, request.words) > 0) request.kind = 'blocking';
-    else if (needs === 'subcommand') {
+    else if (needs === 'options') {
+      if (end - start <= MAX_DECODED_BYTES && timeoutAt(name, request.words) > 0) request.kind = 'blocking';
+    } else if (needs === 'subcommand') {
       request.name = `${name}|${request.word(1).toLowerCase()}`;
       request.kind = kindOf(request.name);
-      if (request.name === 'script|load') this.scripts.keep(request.word(2));
+      if (request.name === 'script|load') this.keepScript(request, request.word(2));
     }
-    request.isPlain = needs !== 'subcommand' && (request.kind === 'read' || request.kind === 'write');
+    request.isPlain =
+      needs !== 'subcommand' && request.onReply === null && (request.kind === 'read' || request.kind === 'write');
     return request;
   }
 
   private noteScript(request: Request): void {
     const { readOnlyScripts } = this.options;
-    const hasText = !request.name.startsWith('evalsha');
-    if (!hasText && !readOnlyScripts?.size) return;
     const script = request.word(1);
-    if (hasText) this.scripts.keep(script);
+    if (!request.name.startsWith('evalsha')) this.keepScript(request, script);
+    else if (this.admission.isAdmitted) this.scripts.noteUse(script);
     if (readOnlyScripts?.has(script)) request.kind = 'read';
+  }
+
+  /** Keeps a script for later links. The memory for scripts is shared, so a program without a login gets none of it. */
+  private keepScript(request: Request, text: string): void {
+    const keep = () => this.admission.isAdmitted && this.scripts.keep(text);
+    if (this.admission.isAdmitted) keep();
+    else request.onReply = keep;
   }
 
   private masked(request: Request): Request {
@@ -114,7 +136,7 @@ export class RequestReader {
     if (!masked) return request;
     const buf = masked.words && encode(masked.words);
     const sent = buf ? this.requestOf(buf, 0, buf.length) : request;
-    sent.rewrite = masked.rewrite;
+    sent.rewrite = masked.rewrite ?? null;
     sent.isPlain = false;
     return sent;
   }

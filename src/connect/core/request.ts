@@ -3,6 +3,7 @@
 import { decode, encode, type Words, wordAt } from '../wire/values.ts';
 import type { Kind } from './command-kinds.ts';
 import type { Sending } from './link-session.ts';
+import type { StreamStarts } from './stream-starts.ts';
 
 export class Request {
   /** The name in lower case, with that of its subcommand if that matters, as in `client|id`. */
@@ -21,6 +22,14 @@ export class Request {
   /** True if the program gets no reply, because it has turned replies off or the request is the core's own. */
   isHidden = false;
   rewrite: ((reply: Buffer) => Buffer) | null = null;
+  /** Gets the reply, which begins at buf[start], unless the request is plain. */
+  onReply: ((buf: Buffer, start: number) => void) | null = null;
+  /** The bytes of its chunk of input that its queue counts for this request. */
+  chunkBytes = 0;
+  /** True if it has waited for a node through an outage (`abandonment.ts`). */
+  isDelayed = false;
+  /** For a blocking `XREAD` that has begun to leave, where its streams have ended then. */
+  starts: StreamStarts | null = null;
   /** The transaction that the request belongs to by its place in the stream. */
   placedIn: Transaction | null = null;
   /** The number of links that were lost while the request had no reply. */

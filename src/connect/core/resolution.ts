@@ -22,8 +22,6 @@ const CRLF = bytesOf('\r\n');
 export class Resolution {
   /** All requests that were sent or passed over, in their order. */
   readonly sent: readonly Request[];
-  /** True once a node has asked to be given more time. */
-  isPostponed = false;
   /** The requests of the session. `answered` are the bytes of those before them in the transaction of the first. */
   private readonly asked: readonly Request[];
   private readonly answered: readonly Buffer[];
@@ -71,14 +69,13 @@ export class Resolution {
    * @param decide gets the verdicts, or null if there will be none
    */
   stepsFor(link: Link, isOffered: () => boolean, decide: (verdicts: Loss['verdicts']) => void): Step[] {
-    const postpones = () => !this.isOverdue && (this.isPostponed = true);
     const accepts = (reply: Value, bytes: Buffer) => {
-      if (isRefusal(reply, 'TRYAGAIN') && postpones()) return false;
+      if (isRefusal(reply, 'TRYAGAIN') && !this.isOverdue) return false;
       decide(Array.isArray(reply) ? this.read(bytes) : null);
       return true;
     };
     if (link.session.current.token !== null) return [{ bytes: this.command(), accepts }];
-    if (isOffered() && postpones()) link.close(new Error('the node has no sessions'));
+    if (isOffered() && !this.isOverdue) link.close(new Error('the node has no sessions'));
     else decide(null);
     return [];
   }

@@ -7,8 +7,8 @@ import type { Request } from './request.ts';
 import type { Scripts } from './scripts.ts';
 import type { Settings } from './settings.ts';
 
-/** Asks a node for a goodbye and for the ids of messages. Any error in reply is ignored. */
-export const GREETING = ['CLIENT', 'CAPA', 'goodbye', 'message-ids'];
+/** Asks a node for a goodbye, for the ids of messages, and to answer for its whole cluster. Any error in reply is ignored. */
+export const GREETING = ['CLIENT', 'CAPA', 'goodbye', 'message-ids', 'whole-cluster'];
 
 /** While a link is subscribed to this channel, `PUBSUB NUMSUB` waits, because it would count the subscriber twice. */
 const MOVING = '__gramme__:moving';
@@ -78,12 +78,8 @@ function loginSteps(link: Link, { settings, scripts, needsId }: Restoration): St
   else if (needsId) steps.push(step(['CLIENT', 'ID'], (reply) => noteId(reply) || isRefusal(reply, 'NOPERM')));
   // A circuit's first link is greeted behind the program's own login.
   if (link.loaded !== null && link.host.maySayGoodbye) {
-    link.greeting = 'sent';
-    const onReply = (reply: Value) => {
-      if (isRefusal(reply, 'NOAUTH')) link.greeting = 'refused';
-      return true;
-    };
-    steps.push(step(GREETING, onReply));
+    link.isGreeted = true;
+    steps.push(step(GREETING, () => true));
   }
   for (const words of lines.values()) steps.push(step(words));
   for (const sha of settings.scripts) {

@@ -5,26 +5,41 @@
  */
 import { createHash } from 'node:crypto';
 
-/** The most memory for scripts, in bytes. Beyond it the oldest are forgotten. */
+/** The most memory for scripts, in bytes. Beyond it the oldest are forgotten, unless they were used lately. */
 export const MAX_SCRIPT_BYTES = 8 * 1024 * 1024;
 const ENTRY_BYTES = 200;
+/** The use of this many scripts is remembered. */
+const MAX_USED = 4096;
+const SHA_LENGTH = 40;
 
 export class Scripts {
   /** The SHA1 of each text. It is '' until a link has needed one, because most programs never move. */
   private readonly shas = new Map<string, string>();
   private readonly texts = new Map<string, string>();
+  /** The SHA1s that programs have called since their scripts were last spared. */
+  private readonly used = new Set<string>();
   private bytes = 0;
 
+  /** @param text '' for a script that is too long to keep */
   keep(text: string): void {
-    if (this.shas.has(text) || text.length > MAX_SCRIPT_BYTES / 2) return;
+    if (text === '' || this.shas.has(text)) return;
     this.shas.set(text, '');
     this.bytes += text.length + ENTRY_BYTES;
-    for (const [oldest, sha] of this.shas) {
+    for (const [oldest, known] of this.shas) {
       if (this.bytes <= MAX_SCRIPT_BYTES) break;
-      this.bytes -= oldest.length + ENTRY_BYTES;
+      const sha = known || this.hash(oldest);
       this.shas.delete(oldest);
-      this.texts.delete(sha);
+      if (this.used.delete(sha)) this.shas.set(oldest, sha);
+      else {
+        this.bytes -= oldest.length + ENTRY_BYTES;
+        this.texts.delete(sha);
+      }
     }
+  }
+
+  noteUse(sha: string): void {
+    if (this.used.size === MAX_USED) this.used.clear();
+    if (sha.length === SHA_LENGTH) this.used.add(sha);
   }
 
   textOf(sha: string): string | undefined {
@@ -32,10 +47,11 @@ export class Scripts {
     return this.texts.get(sha.toLowerCase());
   }
 
-  private hash(text: string): void {
+  private hash(text: string): string {
     const sha = createHash('sha1').update(text, 'latin1').digest('hex');
     this.shas.set(text, sha);
     this.texts.set(sha, text);
+    return sha;
   }
 
   clear(): void {

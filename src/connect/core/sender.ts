@@ -1,6 +1,6 @@
 /** Writes a circuit's requests to its link, and follows what they do to the state of that link. */
 
-import { encode } from '../wire/values.ts';
+import { decode, encode, withFirstWords } from '../wire/values.ts';
 import { isLogin } from './admission.ts';
 import { EXEC_ABORT, LOST_WRITES, nullReply } from './answers.ts';
 import { type Kind, timeoutAt } from './command-kinds.ts';
@@ -10,11 +10,20 @@ import type { Move } from './move.ts';
 import { Request, type Transaction } from './request.ts';
 import { GREETING } from './restore.ts';
 import type { CircuitState } from './state.ts';
+import { StreamStarts } from './stream-starts.ts';
 
 const DISCARD = encode(['DISCARD']);
 const BEFORE_GREETING = new Set(['auth', 'hello', 'reset', 'quit']);
+/** `RESET` may not undo what these commands do to a connection. */
+const LASTING = new Set(['dynamo|allkeys', 'client|capa', 'script|debug']);
 /** These kinds leave while a session is being opened. A transaction must begin and end in one session. */
 const NEEDS_NO_SESSION = new Set<Kind>(['read', 'setting', 'subscribe']);
+
+/** Notes that a command leaves which may change the user. The greeting and the session must then be repeated. */
+function onLogin(link: Link): void {
+  link.isGreeted = false;
+  link.session.onLogin();
+}
 
 export class Sender {
   /** True once the program has sent a script's text, which shows that its user may do so. */
@@ -68,7 +77,7 @@ export class Sender {
     if (isWrite && party.order.holds(this.state, turn, name === 'publish' || name === 'spublish')) return false;
     if (kind === 'blocking' && request.placedIn === null && party.gaps.holds(this.state, ports)) return false;
     if (link.session.isOpening && !NEEDS_NO_SESSION.has(kind)) return false;
-    if (!admission.isAdmitted) {
+    if (!admission.isAdmitted || kind === 'setting') {
       const refusal = admission.refusalOf(request);
       // A login may be under way.
       if (refusal !== null && queue.sentCount > 0) return false;
@@ -79,18 +88,30 @@ export class Sender {
     return placedIn?.phase !== 'unconfirmed' || request === placedIn.multi || placedIn.last?.kind === 'exec';
   }
 
-  /** Puts the core's own requests before this one: that for the node's goodbye, and that for a session. */
+  /** Puts the core's own requests before this one: the greeting, that for a session, and those for `StreamStarts`. */
   private prepare(link: Link, request: Request): void {
     const { queue, options, settings } = this.state;
     const isInTransaction = request.placedIn !== null && request !== request.placedIn.multi;
+    if (request.name === 'xread' && request.kind === 'blocking' && !isInTransaction) this.lookUpStarts(link, request);
     if (request.isLocal || isInTransaction || link.isCaching || BEFORE_GREETING.has(request.name)) return;
     // In RESP2 a subscriber can neither open a session nor write.
     const isListener = settings.protocol === 2 && settings.subscribed > 0;
     if (options.sessions && request.kind !== 'session' && !isListener && link.session.isDue(link.host.sessions))
       queue.pushNext(Request.hidden('session', 'session', OPEN_SESSION));
-    if (link.greeting !== 'due') return;
-    link.greeting = 'sent';
+    if (link.isGreeted) return;
+    link.isGreeted = true;
     if (link.host.maySayGoodbye) queue.pushNext(Request.hidden('greeting', 'setting', GREETING));
+  }
+
+  private lookUpStarts(link: Link, request: Request): void {
+    if (request.starts !== null || request.isLocal) return;
+    // `CLIENT CACHING` applies to the very next command, so no other may come between.
+    request.starts = new StreamStarts(request.words, !link.isCaching);
+    for (const { words, onReply } of request.starts.lookups) {
+      const lookup = Request.hidden('xrevrange', 'read', words);
+      lookup.onReply = (buf, start) => onReply(decode(buf, start));
+      this.state.queue.pushNext(lookup);
+    }
   }
 
   /** Follows a request as it leaves, or as it is passed over. Returns the bytes to send in its place, or null. */
@@ -98,6 +119,7 @@ export class Sender {
     const { confirmations, tracking, admission } = this.state;
     const { kind, name, transaction } = request;
     this.usesEval ||= name === 'eval' || name === 'eval_ro';
+    link.isSpoiled ||= !request.isPlain && LASTING.has(name);
     if (transaction !== null) return this.noteInTransaction(link, request, transaction);
     link.isCaching = name === 'client|caching';
     if (kind === 'watch') link.watch = request.isLocal || link.watch === 'lost' ? 'lost' : 'active';
@@ -108,11 +130,8 @@ export class Sender {
     if (kind === 'blocking') return this.noteBlocking(link, request);
     if (kind === 'wait' && !confirmations.admitWait(request)) request.answerLocally(LOST_WRITES);
     if (kind === 'session') link.session.begin(link.host.sessions);
-    if (name === 'reset' || isLogin(request)) link.session.onLogin();
-    if (name === 'reset') {
-      link.greeting = 'due';
-      admission.onReset(request);
-    }
+    if (name === 'reset' || isLogin(request)) onLogin(link);
+    if (name === 'reset') admission.onReset(request);
     return name === 'client|tracking' ? tracking.translate(request.words) : null;
   }
 
@@ -124,13 +143,13 @@ export class Sender {
     if (text === undefined) return null;
     // A queued script is loaded only if its transaction runs.
     if (request.transaction === null) link.loaded.add(sha);
-    return encode([request.name.replace('sha', ''), text, ...request.words.slice(2)]);
+    return withFirstWords(request.bytes, [request.name.replace('sha', ''), text]);
   }
 
   private noteInTransaction(link: Link, request: Request, transaction: Transaction): Buffer | null {
     const { confirmations, settings } = this.state;
     transaction.hasSettings ||= request.kind === 'setting';
-    if (request.kind === 'setting') link.session.onLogin();
+    if (request.kind === 'setting') onLogin(link);
     if (request !== transaction.last) return request.isLocal ? null : this.withScript(link, request);
     const { watch } = link;
     link.watch = 'none';
@@ -144,7 +163,7 @@ export class Sender {
     return null;
   }
 
-  /** Returns the command with the time that it has left, if it has been sent before. */
+  /** Returns the command with the time that it has left and the ids that it has begun with, if it has been sent before. */
   private noteBlocking(link: Link, request: Request): Buffer | null {
     const { confirmations, ports } = this.state;
     const { name, sentAt } = request;
@@ -155,13 +174,13 @@ export class Sender {
     }
     if (sentAt < 0) {
       request.sentAt = ports.now();
-      return null;
+      return request.starts?.hasIds ? encode(request.starts.fixed(request.words)) : null;
     }
-    const { words } = request;
+    const words = request.starts?.fixed(request.words) ?? request.words;
     const at = timeoutAt(name, words);
     const unitMs = name.startsWith('xread') ? 1 : 1000;
     const ms = Number(words[at]) * unitMs;
-    if (!(ms > 0 && ms < Number.MAX_SAFE_INTEGER)) return null;
+    if (!(ms > 0 && ms < Number.MAX_SAFE_INTEGER)) return encode(words);
     return encode(words.with(at, String(Math.max(1, Math.ceil(ms - (ports.now() - sentAt))) / unitMs)));
   }
 }

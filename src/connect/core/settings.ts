@@ -17,6 +17,7 @@ const MAX_LINES = 32;
 /** A new link loads at most this many of the program's scripts again. */
 const MAX_SCRIPTS = 256;
 
+export const bytesOfLine = (words: Words) => words.reduce((sum, word) => sum + word.length + ENTRY_BYTES, 0);
 const withUser = (login: Login | null | undefined) => (login?.length === 1 ? ['default', login[0]] : login);
 const isSame = (a: Login | null | undefined, b: Login) => JSON.stringify(withUser(a)) === JSON.stringify(withUser(b));
 
@@ -33,13 +34,15 @@ export class Settings {
   /** The SHA1s of the scripts that the program has loaded with `SCRIPT LOAD`. */
   readonly scripts = new Set<string>();
   subscribed = 0;
-  subscribedBytes = 0;
   isMonitor = false;
   watch: WatchState = 'none';
   /** The transaction whose `MULTI` has its reply, and whose `EXEC` has not. */
   transaction: Transaction | null = null;
   /** The login that the program has given by a command. It is `options` if that was the login of its options. */
   private given: Login | 'options' | null = null;
+  /** The memory of the subscriptions, and that of the login and the lines, in bytes. */
+  private subscribedBytes = 0;
+  private lineBytes = 0;
   private readonly loginOfOptions: () => Login | null;
 
   constructor(loginOfOptions: () => Login | null) {
@@ -51,9 +54,29 @@ export class Settings {
     return this.given === 'options' ? this.loginOfOptions() : this.given;
   }
 
-  /** The login that the program's options would not restore, or null. */
-  get ownLogin(): Login | null {
-    return this.given === 'options' ? null : this.given;
+  /** The memory of all this state, in bytes. */
+  get bytes(): number {
+    return this.subscribedBytes + this.lineBytes + (this.transaction?.queued ? this.transaction.queuedBytes : 0);
+  }
+
+  /** The fields that the program has set with `CLIENT SETINFO`. */
+  get libraryFields(): string[] {
+    return [...this.lines].filter(([key]) => key.startsWith('client|setinfo')).map(([, words]) => words[2]);
+  }
+
+  /**
+   * Takes over the settings of a circuit that has closed, and returns the commands that give them to the present link,
+   * each with its name. The settings count at once, so that they also outlast a second outage.
+   */
+  adopt(old: Settings): [name: string, words: Words][] {
+    const commands: [string, Words][] = [];
+    if (old.watch !== 'none') this.watch = 'lost';
+    if (old.given !== null && old.given !== 'options') commands.push(['auth', ['AUTH', ...(this.given = old.given)]]);
+    for (const [key, words] of old.lines) {
+      if (words.join(' ') !== this.lines.get(key)?.join(' ')) commands.push([key.split(' ')[0], words]);
+      this.lines.set(key, words);
+    }
+    return commands;
   }
 
   get isListening(): boolean {
@@ -70,6 +93,7 @@ export class Settings {
     else if (name === 'client|setinfo') this.lines.set(`${name} ${words[2].toLowerCase()}`, words);
     else if (name !== 'client|capa') this.lines.set(name, words);
     else if (this.lines.size < MAX_LINES) this.lines.set(`${name} ${words.slice(2).join(' ').toLowerCase()}`, words);
+    this.lineBytes = [this.login ?? [], ...this.lines.values()].reduce((sum, line) => sum + bytesOfLine(line), 0);
   }
 
   noteScript(sha: string): void {

@@ -1,11 +1,12 @@
-/** The parts of a circuit that its sender and its receiver share. */
+/** What the parts of a circuit share. Each part declares what else it needs of the others. */
 
-import type { Party } from '../watch/choice.ts';
+import type { Choice, Party } from '../watch/choice.ts';
 import type { Popper } from '../watch/gap-notices.ts';
 import type { Ports } from '../wire/ports.ts';
 import type { Admission } from './admission.ts';
 import type { Confirmations } from './confirmations.ts';
-import type { CircuitOptions } from './front.ts';
+import type { CircuitOptions, Front } from './front.ts';
+import type { Lifecycle } from './lifecycle.ts';
 import type { Link } from './link.ts';
 import type { Output } from './output.ts';
 import type { Overlap } from './overlap.ts';
@@ -18,15 +19,18 @@ export interface CircuitState extends Popper {
   readonly upstream: Upstream;
   readonly party: Party;
   readonly ports: Ports;
+  readonly front: Front;
   readonly options: CircuitOptions;
+  readonly life: Lifecycle;
+  readonly choice: Choice;
   readonly queue: RequestQueue;
   readonly output: Output;
   readonly settings: Settings;
   readonly tracking: Tracking;
   readonly admission: Admission;
   readonly confirmations: Confirmations;
-  readonly link: Link | null;
-  readonly overlap: Overlap | null;
+  link: Link | null;
+  overlap: Overlap | null;
   /** Makes the circuit go on soon. */
   wake(): void;
 }

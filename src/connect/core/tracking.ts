@@ -10,7 +10,7 @@ import { bytesOf, encode, type Words } from '../wire/values.ts';
 import type { Link, Step } from './link.ts';
 import type { Output } from './output.ts';
 import { step } from './restore.ts';
-import { INVALIDATIONS, type Settings } from './settings.ts';
+import { bytesOfLine, INVALIDATIONS, type Settings } from './settings.ts';
 
 /** The server's own words for a flush, in RESP3 and for a subscriber in RESP2. */
 const ALL_INVALID = bytesOf('>2\r\n$10\r\ninvalidate\r\n_\r\n');
@@ -42,6 +42,8 @@ function redirectAt(words: Words): number {
 export class Tracking {
   /** True if the present link has yet to get the tracking. */
   isDue = false;
+  /** The memory of `lines`, in bytes. */
+  bytes = 0;
   /** The `CLIENT CACHING` that has its reply, while the command that it applies to has not. */
   caching: Words | null = null;
   /** The ids that `HELLO` and `CLIENT ID` have last told the program. */
@@ -64,6 +66,11 @@ export class Tracking {
     return this.lines.size > 0;
   }
 
+  /** True if another circuit has its invalidations sent to this one. */
+  get isReceiver(): boolean {
+    return this.senders.size > 0;
+  }
+
   get hasToldId(): boolean {
     return this.toldIds.size > 0;
   }
@@ -82,6 +89,8 @@ export class Tracking {
   /** Notes a `CLIENT TRACKING` that a node has accepted. Null turns the tracking off. */
   note(words: Words | null): void {
     const isOn = words?.[2].toLowerCase() === 'on';
+    if (!isOn) this.bytes = 0;
+    else if (!this.lines.has(words.join(' '))) this.bytes += 2 * bytesOfLine(words);
     if (isOn) this.lines.set(words.join(' '), words);
     else this.lines.clear();
     this.receiver?.senders.delete(this);

@@ -83,7 +83,9 @@ export function settle(sent: readonly Request[], loss: Loss): { doubts: number; 
     // A transaction that has not been sent to its end has not run.
     const verdict = loss.verdicts?.get(transaction === null ? request : (transaction.last ?? transaction.multi));
     const isOpen = transaction !== null && (transaction.last === null || !loss.verdicts?.has(transaction.last));
-    return request.isLocal ? null : answerTo(request, isOpen ? undefined : verdict, i <= last);
+    if (request.isLocal) return null;
+    if (request.starts?.mayRepeat(loss.isSettled) === false) return NOT_REPEATED;
+    return answerTo(request, isOpen ? undefined : verdict, i <= last);
   });
   // A `WATCH` that is sent again would cover reads that are not.
   const lastAnswered = answers.findLastIndex((answer) => answer !== null && answer !== NO_REPLY);

@@ -3,6 +3,7 @@
 import { Watch } from '../watch/watch.ts';
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports } from '../wire/ports.ts';
+import type { IdlePool } from './idle-pool.ts';
 import { Scripts } from './scripts.ts';
 import type { Tracking } from './tracking.ts';
 
@@ -11,9 +12,12 @@ export class Upstream {
   readonly scripts = new Scripts();
   /** The circuits whose programs have been told their ids. */
   readonly toldIds = new Set<Tracking>();
+  /** The idle sockets, or null if each circuit dials its own. */
+  readonly pool: IdlePool | null;
 
   /** @param login the login of the probes. Without one they borrow that of a circuit. */
-  constructor(addresses: readonly Address[], ports: Ports, login: Login | null) {
+  constructor(addresses: readonly Address[], ports: Ports, login: Login | null, pool: IdlePool | null = null) {
+    this.pool = pool;
     this.watch = new Watch(addresses, ports, login);
   }
 }

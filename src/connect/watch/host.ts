@@ -2,7 +2,7 @@
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports } from '../wire/ports.ts';
 import { Dials } from './dials.ts';
-import { Probe, type ProbeListener } from './probe.ts';
+import { Probe, type ProbeListener, type Refusal } from './probe.ts';
 import type { Known, Report } from './verdicts.ts';
 
 /** A probe that has owed its answer for this many ms is replaced, since the host may have started anew. */
@@ -58,7 +58,7 @@ export class Host implements Known, ProbeListener {
 
   constructor(address: Address, ports: Ports, watch: HostListener) {
     this.address = address;
-    this.dials = new Dials((run) => ports.soon(run));
+    this.dials = new Dials(ports);
     this.ports = ports;
     this.watch = watch;
   }
@@ -77,9 +77,9 @@ export class Host implements Known, ProbeListener {
     return this.report?.sessions ?? (this.probe?.refusal === 'command' ? 0 : null);
   }
 
-  /** True if the probe may only ask whether the server answers, because its login lacks the right to ask for more. */
-  get lacksRights(): boolean {
-    return this.probe?.refusal === 'rights';
+  /** Why the probe may only ask whether the server answers, or null. */
+  get refusal(): Refusal | null {
+    return this.probe?.refusal ?? null;
   }
 
   get login(): Login | null {
@@ -115,6 +115,7 @@ export class Host implements Known, ProbeListener {
     this.report = report;
     this.id = report?.id ?? this.id;
     this.isServing = isServing;
+    if (this.isPending && isServing) this.dials.onSuccess();
     this.isPending = this.isInQuestion = false;
     this.silentMs = this.owedMs = 0;
     if (report?.isFit !== false) this.unfitMs = 0;

@@ -17,6 +17,12 @@ const MAX_REPLY_BYTES = 1024 * 1024;
 const LACKS_RIGHTS = /^(NOPERM|NOAUTH)/;
 const LACKS_COMMAND = /^ERR unknown/i;
 
+/** A probe that lacks the right to `DYNAMO PROBE` tries its login and that command again after this many `PING`s. */
+export const PINGS_UNTIL_RETRY = 15;
+
+/** The node has refused the probe's password, or its user may not run `DYNAMO PROBE`, or the server lacks that command. */
+export type Refusal = 'password' | 'rights' | 'command';
+
 export interface ProbeListener {
   readonly login: Login | null;
   /** Called if the login was missing or wrong, or may not run `DYNAMO PROBE`. */
@@ -49,7 +55,10 @@ export class Probe {
   /** The number of chunks that have arrived. */
   reads = 0;
   /** Why the probe sends only `PING`, or null. */
-  refusal: 'rights' | 'command' | null = null;
+  refusal: Refusal | null = null;
+  /** The number of `PING`s since the last `DYNAMO PROBE`. */
+  private pings = 0;
+  private isPasswordRefused = false;
   /** The login that the socket has been given, or undefined before its first request. */
   private login: Login | null | undefined;
   /** The number of coming replies that belong to the login and the name. */
@@ -75,15 +84,17 @@ export class Probe {
   ask(): void {
     const { login } = this.listener;
     const greeting: Words[] = [];
-    if (login !== this.login) {
+    const mayBeAllowed = this.refusal !== 'command' && this.pings >= PINGS_UNTIL_RETRY;
+    if (login !== this.login || mayBeAllowed) {
       if (login !== null) greeting.push(['AUTH', ...login]);
       greeting.push(['CLIENT', 'SETNAME', PROBE_NAME]);
       this.login = login;
-      this.refusal = null;
+      this.isPasswordRefused = false;
     }
+    this.pings = greeting.length > 0 || this.refusal === null ? 0 : this.pings + 1;
     this.skipped = greeting.length;
     this.isAsking = true;
-    this.socket.write([...greeting.map(encode), this.refusal === null ? ASK : PING]);
+    this.socket.write([...greeting.map(encode), this.pings === 0 ? ASK : PING]);
   }
 
   close(): void {
@@ -98,16 +109,19 @@ export class Probe {
       if (end === INCOMPLETE) this.parts.add(chunk.subarray(at));
       if (end === INVALID || this.parts.bytes > MAX_REPLY_BYTES) this.socket.destroy();
       if (end < 0) return;
-      const reply = this.parts.join(chunk.subarray(at, end));
-      if (this.skipped-- <= 0 && this.isAsking) this.onReply(decode(reply));
+      const reply = decode(this.parts.join(chunk.subarray(at, end)));
+      if (this.skipped-- > 0)
+        this.isPasswordRefused ||= reply instanceof NodeError && reply.message.startsWith('WRONGPASS');
+      else if (this.isAsking) this.onReply(reply);
     }
   }
 
   private onReply(reply: Value): void {
     const error = reply instanceof NodeError ? reply.message : '';
-    const refusal = LACKS_RIGHTS.test(error) ? 'rights' : LACKS_COMMAND.test(error) ? 'command' : null;
-    this.refusal ??= refusal;
-    if (this.refusal === 'rights') this.listener.onLoginRefused();
+    const lacking = this.isPasswordRefused ? 'password' : 'rights';
+    const refusal = LACKS_RIGHTS.test(error) ? lacking : LACKS_COMMAND.test(error) ? 'command' : null;
+    if (this.pings === 0) this.refusal = refusal;
+    if (this.refusal === lacking) this.listener.onLoginRefused();
     this.isAsking = false;
     this.listener.onAnswer(this, reportOf(reply), refusal !== null || error === '');
   }

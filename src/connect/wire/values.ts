@@ -63,14 +63,33 @@ export function firstWord(buf: Buffer, start: number, end: number): string {
   return length > NAME_BYTES ? '' : buf.toString('latin1', at + 2, at + 2 + length);
 }
 
-/** Returns the word of a request at this position, without decoding the others, or '' if there is none. */
-export function wordAt(buf: Buffer, start: number, end: number, position: number): string {
+/** `wordAt` decodes no longer word, in bytes. A request may have words that are longer than a string can be. */
+export const MAX_WORD_BYTES = 4 * 1024 * 1024;
+
+/** Returns where the word at this position begins and ends in a request, or null if there is none. */
+function rangeOf(buf: Buffer, start: number, end: number, position: number): [from: number, to: number] | null {
   let at = buf.indexOf(LF, start) + 1;
   for (let i = 0; at < end; i++) {
     let length = 0;
     for (at++; buf[at] !== CR; at++) length = 10 * length + buf[at] - 48;
-    if (i === position) return buf.toString('latin1', at + 2, at + 2 + length);
+    if (i === position) return [at + 2, at + 2 + length];
     at += length + 4;
   }
-  return '';
+  return null;
+}
+
+/** Returns one word of a request without decoding the others, or '' if there is none or it is too long. */
+export function wordAt(buf: Buffer, start: number, end: number, position: number): string {
+  const range = rangeOf(buf, start, end, position);
+  return range === null || range[1] - range[0] > MAX_WORD_BYTES ? '' : buf.toString('latin1', range[0], range[1]);
+}
+
+/** Returns a request with other words in place of its first ones. The rest is not decoded. */
+export function withFirstWords(request: Buffer, words: Words): Buffer {
+  const [head, [, to]] = [encode(words), rangeOf(request, 0, request.length, words.length - 1)!];
+  return Buffer.concat([
+    request.subarray(0, request.indexOf(LF)),
+    head.subarray(head.indexOf(LF)),
+    request.subarray(to + 2),
+  ]);
 }

@@ -1,15 +1,20 @@
 /** A small HTTP server for the pages of `ports/pages`, such as the metrics. It accepts only `GET` and `HEAD`. */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import type { AddressInfo, Socket } from 'node:net';
 import { GrammeError } from '../../base/errors.ts';
 import type { Page } from '../../ports/pages.ts';
 
 const PLAIN = 'text/plain; charset=utf-8';
 const METHODS = 'GET, HEAD';
-/** Enough for browsers and a Prometheus or two. Each connection takes one of the process's open files. */
+/**
+ * Enough for browsers and a Prometheus or two. Each connection takes one of the process's open files. A further
+ * one closes the one that has been idle longest, so that idle connections can't keep a health check out.
+ */
 export const MAX_CONNECTIONS = 32;
 
 /** A running server of pages. */
 export interface HttpPages {
+  readonly port: number;
   close(): void;
 }
 
@@ -19,7 +24,13 @@ export interface HttpPages {
  */
 export function servePages(pages: readonly Page[], host: string, port: number): Promise<HttpPages> {
   const server = createServer((request, response) => void answer(pages, request, response));
-  server.maxConnections = MAX_CONNECTIONS;
+  const byLastUse = new Set<Socket>();
+  server.on('connection', (socket) => {
+    byLastUse.add(socket.once('close', () => byLastUse.delete(socket)));
+    const [oldest] = byLastUse;
+    if (byLastUse.size > MAX_CONNECTIONS && byLastUse.delete(oldest)) oldest.destroy();
+  });
+  server.on('request', ({ socket }) => byLastUse.delete(socket) && byLastUse.add(socket));
   const close = () => {
     server.close();
     server.closeAllConnections();
@@ -29,7 +40,9 @@ export function servePages(pages: readonly Page[], host: string, port: number): 
       const code = error.code === 'EADDRINUSE' ? 'BUSY' : 'IO';
       reject(new GrammeError(code, `can't serve metrics on ${host}:${port}: ${error.message}`));
     });
-    server.listen({ port, host: host === '*' ? undefined : host }, () => resolve({ close }));
+    server.listen({ port, host: host === '*' ? undefined : host }, () =>
+      resolve({ port: (server.address() as AddressInfo).port, close }),
+    );
   });
 }
 

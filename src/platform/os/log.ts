@@ -60,11 +60,29 @@ export interface OpenLog extends Log {
 
 /** @param level Redis's `loglevel`; @param file '' for stdout. Throws CONFIG when the file can't be opened. */
 export function openLog(level: string, file: string, config: Config): OpenLog {
+  return logTo(file, level, false, (fields) => shownFields(fields, config));
+}
+
+/** Opens a log of readable lines on standard output, for a process without a server's configuration. */
+export function openReadableLog(): OpenLog {
+  return logTo('', 'notice', true, (fields) => ({ ...fields }));
+}
+
+function logTo(
+  file: string,
+  level: string,
+  isReadable: boolean,
+  log: (fields: object) => Record<string, unknown>,
+): OpenLog {
   const base = { pid: process.pid };
-  const formatters = { log: (fields: object) => shownFields(fields, config) };
-  const options = { level: LEVELS[level] ?? 'info', base, formatters, timestamp: pino.stdTimeFunctions.isoTime };
+  const options = {
+    level: LEVELS[level] ?? 'info',
+    base,
+    formatters: { log },
+    timestamp: pino.stdTimeFunctions.isoTime,
+  };
   // Reading `isTTY` has a useful side effect: it makes a pipe non-blocking.
-  const forPeople = file === '' && process.stdout.isTTY;
+  const forPeople = (file === '' && process.stdout.isTTY) || isReadable;
   const shown = (line: string) => (forPeople ? readable(line) : line);
   const destination = new LogFile(file, (lines, error) => {
     const time = new Date().toISOString();

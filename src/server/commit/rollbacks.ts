@@ -395,6 +395,7 @@ export class Rollbacks {
     const fill: Sink = (buf, start, end) => this.runner.output.fill(placeholder, Buffer.from(buf.subarray(start, end)));
     client.sink = fill;
     client.isTool = op.client.isTool;
+    client.wantsWholeCluster = op.client.wantsWholeCluster;
     client.isUnreported = true;
     client.routing.readsAtCoordinator = op.kind === REPLICA_READ;
     client.routing.needsQuorumRead = mustRead;

@@ -90,6 +90,6 @@ export class Redirects {
    */
   private canFollow(client: Client): boolean {
     if (client.db !== 0 || client.isMuted || client.watched !== null) return false;
-    return (client.transaction?.commands.length ?? 0) === 0 && !client.isTool;
+    return (client.transaction?.commands.length ?? 0) === 0 && !client.isTool && !client.wantsWholeCluster;
   }
 }

@@ -32,7 +32,11 @@ const HARMLESS = new Set(
   'ping echo time info select multi exec discard watch unwatch wait waitaof client|id client|caching'.split(' '),
 );
 
-const isRead = ({ spec, write }: Command) => spec.flags.includes('readonly') && !write;
+/** These commands have the flag `readonly`, but a second run would do or return something else than the first. */
+const NOT_REPEATABLE = /^(ft\.cursor|dynamo\|groups)/;
+
+const isRead = ({ spec, write, fullName }: Command) =>
+  spec.flags.includes('readonly') && !write && !NOT_REPEATABLE.test(fullName);
 
 function effectOf(command: Command | null, keys: readonly string[]): Effect {
   if (command === null) return 'unknown';

@@ -154,7 +154,7 @@ export class AllKeys {
 
   /** Returns true if the client is expected to query every node and combine the replies, as in Redis Cluster. */
   addsUp(client: Client): boolean {
-    return this.scanOwners !== null && !this.isAlone && !client.isTool;
+    return this.scanOwners !== null && !this.isAlone && !client.isTool && !client.wantsWholeCluster;
   }
 
   private get coordinated(): Portion {

@@ -385,23 +385,23 @@ export class Channels {
   }
 
   /** Returns the names of a kind that have subscribers. */
-  names(kind: Kind): string[] {
+  names(kind: Kind, asker: Client): string[] {
     const here = this.localSubscribers[kind];
-    const there = this.countsOthers() ? [...this.remote.sums[kind].names()] : [];
+    const there = this.countsOthers(asker) ? [...this.remote.sums[kind].names()] : [];
     return [...here.keys(), ...there.filter((name) => !here.has(name))];
   }
 
-  nameCount(kind: Kind): number {
-    return this.localSubscribers[kind].size + (this.countsOthers() ? this.remote.onlyThere[kind] : 0);
+  nameCount(kind: Kind, asker: Client): number {
+    return this.localSubscribers[kind].size + (this.countsOthers(asker) ? this.remote.onlyThere[kind] : 0);
   }
 
   /**
    * Returns the number of subscribers of each name. Those of a node without a link may have moved to other nodes, so
    * they count only for a name that has no others.
    */
-  subscriberCounts(kind: Kind, names: readonly string[]): number[] {
+  subscriberCounts(kind: Kind, names: readonly string[], asker: Client): number[] {
     const here = (name: string) => countOf(this.localSubscribers[kind].get(name));
-    if (!this.countsOthers()) return names.map(here);
+    if (!this.countsOthers(asker)) return names.map(here);
     const unlinked = [...this.remote.byPeer].filter(([peer]) => peer.link === null);
     return names.map((name) => {
       const all = here(name) + this.remote.sums[kind].get(name);
@@ -412,11 +412,11 @@ export class Channels {
 
   /**
    * Returns true if the subscribers of other nodes count too, and brings their list up to date. With `cluster-enabled`
-   * they do not count, because Redis Cluster clients query each node.
+   * they count only for a client that has asked for that, because Redis Cluster clients query each node.
    */
-  private countsOthers(): boolean {
+  private countsOthers({ wantsWholeCluster }: Client): boolean {
     this.forgetAbsentPeers();
-    return !this.deps.config.bool('cluster-enabled');
+    return wantsWholeCluster || !this.deps.config.bool('cluster-enabled');
   }
 
   /** A peer that returns later has a new link, and so reports all its subscribers again. */

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** The client core on a simulated cluster: what its programs see while nodes stop and die, and while links break. */
 import assert from 'node:assert/strict';
-import { GapError } from '../../../connect/core/circuit.ts';
+import { GapError } from '../../../connect/core/lifecycle.ts';
 import { Upstream } from '../../../connect/core/upstream.ts';
 import { Party } from '../../../connect/watch/choice.ts';
 import { MAX_DIALS } from '../../../connect/watch/dials.ts';

@@ -1,0 +1,132 @@
+/** Handles the end of a circuit's link: the fate of its requests, and of the state that no other link can have. */
+
+import type { Host } from '../watch/host.ts';
+import type { MoveReason } from './front.ts';
+import type { End } from './lifecycle.ts';
+import { type Link, SilenceError } from './link.ts';
+import type { Move } from './move.ts';
+import type { Receiver } from './receiver.ts';
+import type { Request } from './request.ts';
+import { Resolution } from './resolution.ts';
+import type { CircuitState } from './state.ts';
+import { type Loss, loseTransaction, settle } from './unanswered.ts';
+
+interface Parts extends CircuitState {
+  readonly receiver: Receiver;
+  readonly dialer: { retry(failed: Host, error: Error | null): void };
+  readonly mover: { readonly move: Move | null; stop(): void };
+  readonly abandonment: { noteOutage(): void };
+  readonly closer: { close(end: End, error?: Error | null): void };
+}
+
+/** The requests of a lost link that wait for a node's verdicts. */
+interface Undecided {
+  readonly resolution: Resolution;
+  /** True for a subscriber that is closed after a gap, but first learns what has become of its writes. */
+  readonly closesAfterwards: boolean;
+}
+
+export class Losses {
+  /** When the last open link has ended, at which host, and why. */
+  lostAt = Number.NEGATIVE_INFINITY;
+  lostHost: Host | null = null;
+  reason: MoveReason | null = null;
+  private undecided: Undecided | null = null;
+  private readonly circuit: Parts;
+
+  constructor(circuit: Parts) {
+    this.circuit = circuit;
+  }
+
+  get isResolving(): boolean {
+    return this.undecided !== null;
+  }
+
+  /** Handles the close of the circuit's own link, and goes on to the next one. */
+  onClose(link: Link): void {
+    const { circuit } = this;
+    const { choice, life, mover, closer } = circuit;
+    const { error, host } = link;
+    const isUnblocked = life.hasHungUp && link.blocker !== null;
+    const reason =
+      mover.move?.reason ?? (error instanceof SilenceError ? 'gone' : link.isSettled ? 'stopping' : 'broken');
+    if (mover.move === null) host.question();
+    if (link.hasWorked) choice.startOver();
+    else choice.noteFailure(host);
+    circuit.overlap?.startOver();
+    if (link.openedAt >= 0) this.lose(link, reason, true);
+    else this.detach();
+    if (circuit.output.isTorn) closer.close('torn');
+    else if (isUnblocked) closer.close('unblocked');
+    else circuit.dialer.retry(host, error);
+  }
+
+  private detach(): void {
+    const { circuit } = this;
+    circuit.link = null;
+    circuit.mover.stop();
+    if (!circuit.life.hasEnded) circuit.life.moveTo('waiting');
+  }
+
+  /** Leaves an open link, and decides its requests unless a node must be asked about them. */
+  lose(link: Link, reason: MoveReason | null, hasGap: boolean): void {
+    const { circuit } = this;
+    const { queue, settings, ports, life, receiver, options } = circuit;
+    const { hasEnded } = life;
+    this.detach();
+    [this.reason, this.lostAt, this.lostHost] = [reason, ports.now(), link.host];
+    const sent = queue.rewind();
+    if (sent.length > 0 && !link.isSettled) circuit.abandonment.noteOutage();
+    const resolution = link.isSettled || hasEnded || circuit.output.isTorn ? null : Resolution.of(sent, ports);
+    if (settings.watch === 'active') settings.watch = 'lost';
+    circuit.confirmations.onLoss();
+    receiver.onLoss();
+    if (!hasEnded) ports.soon(() => circuit.front.onLoss?.());
+    // A program that closes the receiver of its invalidations knows that.
+    if (!hasEnded || !(life.hasHungUp || receiver.hasQuit)) circuit.tracking.onLoss();
+    const isGap = hasGap && settings.isListening && !hasEnded;
+    const closesAfterwards = isGap && resolution !== null && options.afterGap === 'close';
+    if (resolution === null) this.answer(sent, null, link.isSettled);
+    else this.undecided = { resolution, closesAfterwards };
+    if (isGap && !closesAfterwards) this.onGap(null);
+  }
+
+  /** Asks the node of a new link for the verdicts that are due, and then calls back. */
+  resolve(link: Link, then: () => void): void {
+    const { watch } = this.circuit.upstream;
+    const isOffered = () => watch.findings.good.some((host) => host !== link.host && host.sessions);
+    const steps = this.undecided?.resolution.stepsFor(link, isOffered, (verdicts) => this.decide(verdicts));
+    if (link.phase !== 'closed') link.ask(steps ?? [], then);
+  }
+
+  giveUpIfOverdue(): void {
+    if (this.undecided?.resolution.isOverdue) this.decide(null);
+  }
+
+  /** Ends the wait for verdicts, if there is one. With null the requests are decided without any. */
+  decide(verdicts: Loss['verdicts']): void {
+    const { undecided } = this;
+    if (undecided === null) return;
+    this.undecided = null;
+    this.answer(undecided.resolution.sent, verdicts, false);
+    if (undecided.closesAfterwards) this.onGap(null);
+  }
+
+  /** Answers those requests of a lost link that are not sent again. */
+  private answer(sent: readonly Request[], verdicts: Loss['verdicts'], isSettled: boolean): void {
+    const { queue, settings, options, ports, front, output, receiver } = this.circuit;
+    const { doubts, cut } = settle(sent, { verdicts, isSettled, resends: options.resends });
+    const tooLarge = settings.transaction?.queued === null ? settings.transaction : null;
+    for (const lost of [cut, tooLarge]) if (lost !== null) loseTransaction(lost, queue.all());
+    if (doubts > 0) ports.soon(() => front.onDoubts?.(doubts));
+    if (!output.isTorn) receiver.answerLocals();
+  }
+
+  /** Handles the loss of messages, or with an error the loss of a subscription or of the tracking. */
+  onGap(error: Error | null): void {
+    const { options, closer, ports, front, link, settings } = this.circuit;
+    if (options.afterGap === 'close') closer.close(error === null ? 'gap' : 'refused', error);
+    else if (error !== null) ports.soon(() => front.onWarning?.(error));
+    else if (options.afterGap === 'forget' && link === null) settings.forgetSubscriptions();
+  }
+}
