@@ -5,7 +5,7 @@
  *   npm run bench:cluster                      everything (some 30 minutes); `npm run build` comes first
  *   npm run bench:cluster -- --quick           a few minutes: fewer requests and keys, one round
  *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join
- *                                              first queue speed jobs quiet tail scale outage durable
+ *                                              first visits queue speed jobs quiet tail scale outage durable
  *   npm run bench:cluster -- --only main       rates, sizes and latency
  *   npm run bench:cluster -- --rounds 5        rounds of the rate rows, and runs of each outage (default 3)
  *   npm run bench:cluster -- --check           exit code 1 when a floor is missed
@@ -32,6 +32,7 @@ import { endServer, isInstalled, startProcesses, startServer } from './bench/ser
 import { speedTable } from './bench/speed.ts';
 import { machine, markdown, median, middleRound, type Row, thousands, updatePage, withP99 } from './bench/table.ts';
 import { tailTable } from './bench/tail.ts';
+import { visitsTable } from './bench/visits.ts';
 import { warmQueueTable } from './bench/warm-queue.ts';
 
 const NODES = 3;
@@ -429,6 +430,7 @@ if (wants('faults')) await faults();
 if (wants('split')) await split();
 if (wants('join')) await join();
 if (wants('first')) showTable('first', await firstClusterTable(rounds));
+if (wants('visits')) showTable('visits', await visitsTable(rounds));
 if (wants('queue')) showTable('queue', await warmQueueTable(rounds));
 if (wants('speed')) showTable('speed', await speedTable(rounds));
 if (wants('jobs')) showTable('jobs', await jobsTable());

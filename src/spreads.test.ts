@@ -15,6 +15,8 @@ const BOUNDED: Record<string, string[]> = {
   'a tuple': [
     'commands/bloom/bloom.ts insertSettings(',
     'commands/collections/hash-expiry.ts TIMES[',
+    'connect/lookup.ts known',
+    'connect/lookup.ts result',
     'store/write/undo.ts event',
     'crdt/documents/texts.ts ordinalsOf(',
     'platform/net/tcp.ts whyNotConnected(',

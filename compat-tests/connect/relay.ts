@@ -41,6 +41,12 @@ export class Relay {
     for (const { client } of this.links) client.destroy();
   }
 
+  /** Does the same as `goAway`, but resets the connections. */
+  reset(): void {
+    for (const { client } of this.links) client.resetAndDestroy();
+    this.goAway();
+  }
+
   comeBack(): void {
     this.isAway = false;
   }

@@ -72,5 +72,9 @@ longTest(
     assert.match(await client.send(['PING']), /^-DENIED/);
     assert.equal(await client.send(['AUTH', 'app', 'secret']), '+OK\r\n');
     assert.equal(await client.send(['PING']), '+PONG\r\n');
+    for (const login of ['AUTH default x', 'AUTH x', 'HELLO 2 AUTH default x'])
+      assert.match(await client.send(login.split(' ')), /^-DENIED/);
+    for (const line of ['MULTI', 'AUTH default x', 'EXEC']) await client.send(line.split(' '));
+    assert.equal(await client.send(['ACL', 'WHOAMI']), '$3\r\napp\r\n');
   },
 );

@@ -65,7 +65,6 @@ longTest(
     const flags = ['--cacert', authority, '--cert', right.file('node.crt'), '--key', right.file('node.key')];
     const proxy = await startProxy(t, [{ host: 'localhost', port }], [...flags, '--wait-ms', '0']);
     const ping = async () => (await proxy.connect()).send(['PING']);
-    await proxy.child.printed('tls-auth-clients-user');
     await proxy.child.printed(/TLS with localhost:\d+ fails: .*certificate/);
     assert.notEqual(await ping(), '+PONG\r\n');
     fs.copyFileSync(right.file('ca.crt'), authority);

@@ -23,9 +23,12 @@ export async function startProxy(
   scope: Scope,
   nodes: readonly { port: number; host?: string }[],
   flags: readonly string[] = [],
+  variables: Record<string, string> = {},
 ): Promise<RunningProxy> {
   const hosts = nodes.map(({ host = HOST, port }) => `${host}:${port}`);
-  const child = launchTool(scope, ['proxy', ...hosts, '--port', '0', '--metrics-port', '0', ...flags]);
+  const child = launchTool(scope, ['proxy', ...hosts, '--port', '0', '--metrics-port', '0', ...flags], {
+    env: { ...process.env, ...variables },
+  });
   await child.printed(/ready at .*\n/);
   const port = Number(/ready at \S+:(\d+)/.exec(child.log)![1]);
   const pages = /(http:\S+)\/metrics/.exec(child.log)![1];

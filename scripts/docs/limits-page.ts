@@ -6,6 +6,7 @@
 import * as base from '../../src/base/limits.ts';
 import * as toolConnection from '../../src/cli/client/connection.ts';
 import * as local from '../../src/cli/local.ts';
+import * as capacity from '../../src/cli/proxy/capacity.ts';
 import * as listChanges from '../../src/cluster/consensus/list-changes.ts';
 import * as receipts from '../../src/cluster/consensus/receipt-table.ts';
 import * as groupRequests from '../../src/cluster/consensus/requests.ts';
@@ -26,7 +27,11 @@ import * as definitions from '../../src/commands/search/definitions.ts';
 import * as queries from '../../src/commands/search/queries.ts';
 import * as lcs from '../../src/commands/strings/lcs.ts';
 import { Config } from '../../src/config/config.ts';
+import * as idlePool from '../../src/connect/core/idle-pool.ts';
+import * as requestReader from '../../src/connect/core/request-reader.ts';
 import * as resolution from '../../src/connect/core/resolution.ts';
+import * as clientScripts from '../../src/connect/core/scripts.ts';
+import * as dials from '../../src/connect/health/dials.ts';
 import * as bloomShape from '../../src/crdt/collections/bloom-shape.ts';
 import * as shape from '../../src/embed/shape.ts';
 import * as jsonPath from '../../src/json/path.ts';
@@ -455,6 +460,23 @@ const sessions = () => [
   ]),
 ];
 
+const clientCore = () => [
+  '## Connect and the proxy',
+  limitTable([
+    ['a request that they must read, such as `SUBSCRIBE` or `BLPOP`', size(requestReader.MAX_DECODED_BYTES)],
+    ['the scripts that they keep for a move', size(clientScripts.MAX_SCRIPT_BYTES)],
+    [
+      'dials to one node',
+      `${dials.MAX_DIALS} at a time; after a failure one, with a pause of up to ${time(dials.MAX_PAUSE_MS)}`,
+    ],
+    ["the proxy's idle sockets", `${idlePool.MAX_IDLE_SOCKETS}, for ${time(idlePool.IDLE_MS)}`],
+    [
+      'what an idle client counts towards `--max-memory-bytes`',
+      `${size(capacity.CLIENT_BYTES.plain)}, or ${size(capacity.CLIENT_BYTES.secure)} with TLS`,
+    ],
+  ]),
+];
+
 const tools = () => [
   '## Tools',
   list([
@@ -467,7 +489,19 @@ const tools = () => [
 ];
 
 export function limitsPage(): string {
-  const sections = [memory, residentMemory, connections, keys, scripts, modules, groups, clusters, sessions, tools];
+  const sections = [
+    memory,
+    residentMemory,
+    connections,
+    keys,
+    scripts,
+    modules,
+    groups,
+    clusters,
+    sessions,
+    clientCore,
+    tools,
+  ];
   return pageOf('Limits', 'scripts/docs/limits-page.ts', [
     paragraph(`This page lists the limits that a client or an operator can meet. Beyond a limit, a command gets an
       error and changes nothing, unless the page says otherwise. KB and MB are powers of 1,024.

@@ -1,4 +1,6 @@
-/** Reads the entries of `connect(hosts)`. A URL may carry a login, TLS and a database, which then apply to all hosts. */
+/**
+ * Reads the entries of `connect(hosts)`. A URL may carry a login, TLS and a database, which then apply to all hosts.
+ */
 import { isIPv6 } from 'node:net';
 import type { RedisOptions } from 'ioredis';
 import type { Address } from './wire/ports.ts';

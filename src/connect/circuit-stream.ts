@@ -7,11 +7,11 @@
  */
 import type { Socket } from 'node:net';
 import { Duplex } from 'node:stream';
-import type { Circuit } from './core/circuit.ts';
+import type { Circuit } from './circuit/circuit.ts';
 import type { NodePorts, NodeSocket } from './node-ports.ts';
 
 export class CircuitStream extends Duplex {
-  /** True until the first link has opened. */
+  /** True until the first upstream connection has opened. */
   connecting = true;
   /** True once the program has begun to close the connection. */
   isEnded = false;
@@ -60,7 +60,7 @@ export class CircuitStream extends Duplex {
   }
 
   private get socket(): Socket | undefined {
-    return (this.circuit.link?.socket as NodeSocket | undefined)?.socket;
+    return (this.circuit.upstream?.socket as NodeSocket | undefined)?.socket;
   }
 
   get remoteAddress() {
@@ -91,7 +91,7 @@ export class CircuitStream extends Duplex {
     return this;
   }
 
-  /** Each link gets these three settings from the client's options. */
+  /** Each upstream connection gets these three settings from the client's options. */
   setNoDelay(): this {
     return this;
   }

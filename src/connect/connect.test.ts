@@ -1,14 +1,15 @@
 // @isolation simulated @quick
 /** The decisions of `connect` that need no server. `compat-tests/connect` has the rest. */
 import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
 import { test } from 'node:test';
 import { COMMANDS } from '../commands/index.ts';
 import { readHosts } from './addresses.ts';
 import type { CircuitOptions } from './core/front.ts';
 import { RequestQueue } from './core/request-queue.ts';
 import { RequestReader } from './core/request-reader.ts';
-import { Scripts } from './core/scripts.ts';
-import { isGood, type Known, preferredOf, type Report, verdictOn } from './watch/verdicts.ts';
+import { MAX_SCRIPT_BYTES, Scripts } from './core/scripts.ts';
+import { isGood, type Known, preferredOf, type Report, verdictOn } from './health/verdicts.ts';
 import { encode } from './wire/values.ts';
 
 test('entries are names, addresses and URLs, and a URL speaks for all of them', () => {
@@ -49,6 +50,23 @@ test("the commands that are sent again agree with the server's table", () => {
   for (const name of ['eval', 'EVALSHA', 'fcall', 'publish', 'spublish', 'unknown']) assert.equal(kind(name), 'write');
   assert.equal(kind('xreadgroup', 'GROUP', 'block', 'c', 'STREAMS', 'block', '>'), 'write');
   assert.equal(kind('XREADGROUP', 'GROUP', 'g', 'c', 'BLOCK', '0', 'STREAMS', 's', '>'), 'blocking');
+});
+
+test('only a program that has logged in gets its scripts kept, and a script in use outlasts idle ones', () => {
+  const [scripts, queue, admission] = [new Scripts(), new RequestQueue(), { isAdmitted: false }];
+  const reader = new RequestReader(queue, scripts, {} as CircuitOptions, admission);
+  const sha = (text: string) => createHash('sha1').update(text).digest('hex');
+  for (const text of ['refused', 'accepted']) reader.read(encode(['EVAL', text, '0']));
+  const [refused, accepted] = queue.all();
+  refused.onReply!(Buffer.from('-NOAUTH\r\n'), 0);
+  admission.isAdmitted = true;
+  accepted.onReply!(Buffer.from('+OK\r\n'), 0);
+  assert.deepEqual([scripts.textOf(sha('refused')), scripts.textOf(sha('accepted'))], [undefined, 'accepted']);
+
+  const large = Array.from({ length: 12 }, (_, i) => String(i).padEnd(MAX_SCRIPT_BYTES / 4));
+  for (const text of large)
+    reader.read(Buffer.concat([encode(['EVALSHA', sha('accepted'), '0']), encode(['EVAL', text, '0'])]));
+  assert.deepEqual([scripts.textOf(sha(large[0])), scripts.textOf(sha('accepted'))], [undefined, 'accepted']);
 });
 
 function host(id: string, says: Partial<Report> = {}, known: Partial<Known> = {}): Known {

@@ -3,14 +3,14 @@
  * program of each move by the events of ioredis, although `status` stays `ready`.
  */
 import type { Redis, RedisOptions } from 'ioredis';
+import { backendFor } from './backends.ts';
+import { Circuit } from './circuit/circuit.ts';
 import { CircuitStream } from './circuit-stream.ts';
-import { Circuit } from './core/circuit.ts';
+import type { Backend } from './core/backend.ts';
 import type { Front } from './core/front.ts';
-import type { Upstream } from './core/upstream.ts';
 import { codeOf, doubtsError } from './errors.ts';
+import type { Party } from './health/choice.ts';
 import { isCertificateError, NodePorts } from './node-ports.ts';
-import { upstreamFor } from './upstreams.ts';
-import type { Party } from './watch/choice.ts';
 import { loginOf } from './wire/login.ts';
 import type { Address } from './wire/ports.ts';
 
@@ -24,7 +24,10 @@ type Report = (event: string, error: Error) => void;
 export const connectors = new WeakMap<Options, CircuitConnector>();
 
 export class CircuitConnector {
-  /** It is set when the client has been constructed. It stays null for a plain ioredis that has got a copy of the options. */
+  /**
+   * It is set when the client has been constructed. It stays null for a plain ioredis that has got a copy of the
+   * options.
+   */
   client: Redis | null = null;
   readonly addresses: readonly Address[];
   readonly readOnlyScripts = new Set<string>();
@@ -39,7 +42,7 @@ export class CircuitConnector {
   isResuming = true;
   private isFresh = false;
   private stream: CircuitStream | null = null;
-  private upstream: Upstream | null = null;
+  private backend: Backend | null = null;
   private report: Report = () => {};
   private readonly options: Options;
   private readonly party: Party;
@@ -73,9 +76,9 @@ export class CircuitConnector {
     if (this.stream?.circuit.life.hasBeenOpen && !this.isFresh) this.previous ??= this.stream.circuit;
     this.isResuming = !this.isFresh;
     this.report = report;
-    this.upstream = upstreamFor(this.addresses, dial, loginOf(options.username, options.password));
+    this.backend = backendFor(this.addresses, dial, loginOf(options.username, options.password));
     const circuit = new Circuit(
-      this.upstream,
+      this.backend,
       this.party,
       ports,
       this.frontOf(() => stream),
@@ -105,7 +108,9 @@ export class CircuitConnector {
     this.isResuming = this.isFresh = false;
   }
 
-  /** After an outage of all nodes, ioredis makes its own handshake. The first command behind it meets the lost state. */
+  /**
+   * After an outage of all nodes, ioredis makes its own handshake. The first command behind it meets the lost state.
+   */
   private takeOver(circuit: Circuit): void {
     if (this.previous === null || this.client?.status !== 'ready') return;
     circuit.adopt(this.previous);
@@ -125,7 +130,7 @@ export class CircuitConnector {
         if (isCertificateError(error)) this.failWaiting(streamOf(), error!);
         streamOf().onCircuitClose(error);
       },
-      onLink: (address) => {
+      onUpstream: (address) => {
         const stream = streamOf();
         Object.assign(options, address);
         if (!stream.connecting) for (const event of ['connect', 'ready']) tell(event);

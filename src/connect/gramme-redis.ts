@@ -8,8 +8,8 @@ import { readHosts, refuseOtherWays } from './addresses.ts';
 import { CircuitConnector, connectors, type Options } from './connector.ts';
 import { COMMANDS, UPDATES } from './dynamo-methods.ts';
 import { codeOf, IN_DOUBT, isOfFailure, withCode } from './errors.ts';
+import { Party } from './health/choice.ts';
 import { quieten, withQuietCommands } from './quiet-promises.ts';
-import { Party } from './watch/choice.ts';
 
 const CONNECT_TIMEOUT_MS = 2000;
 const ignore = () => {};
@@ -83,7 +83,7 @@ class GrammeRedis extends Base {
     command.reject = (given: Error) => {
       const error = withCode(given);
       if (/^(exec|discard)$/i.test(command.name)) connector.previous?.forgetTransaction();
-      // The doubts of a lost link are reported together.
+      // The doubts of a lost upstream connection are reported together.
       if (error.code === IN_DOUBT && error === given) process.nextTick(() => connector.reportError(error));
       if (isOfFailure(error.code)) for (const promise of [command.promise, result]) promise?.catch(ignore);
       reject.call(command, connector.cause ?? error);
@@ -111,7 +111,10 @@ class GrammeRedis extends Base {
     return new GrammeRedis({ ...this.options, reconnectOnError: this.grammeAskedReconnect, ...override, Connector });
   }
 
-  /** Before ioredis 6.2, a client that waits for its next attempt neither ends nor fails its commands. One that connects does. */
+  /**
+   * Before ioredis 6.2, a client that waits for its next attempt neither ends nor fails its commands. One that connects
+   * does.
+   */
   override disconnect(reconnect = false): void {
     if (reconnect && this.status === 'ready' && !this.grammeReconnectsOnError) this.grammeConnector.startAfresh();
     this.grammeReconnectsOnError = false;

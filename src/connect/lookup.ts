@@ -1,6 +1,6 @@
 /**
- * Looks up the names of hosts. The dials to one name share a lookup, because one without an answer occupies a thread that
- * the program's own lookups need. While the DNS is silent, they use the name's last known addresses.
+ * Looks up the names of hosts. The dials to one name share a lookup, because one without an answer occupies a thread
+ * that the program's own lookups need. While the DNS is silent, they use the name's last known addresses.
  */
 import dns from 'node:dns';
 import type { LookupFunction } from 'node:net';
@@ -12,7 +12,10 @@ type Done = Parameters<LookupFunction>[2];
 
 interface Name {
   known: Parameters<Done> | null;
-  /** The callbacks of the lookup that is under way. It is `late` once they have got the known result, and null without one. */
+  /**
+   * The callbacks of the lookup that is under way. It is `late` once they have got the known result, and null without
+   * one.
+   */
   waiting: Done[] | 'late' | null;
 }
 

@@ -22,7 +22,7 @@ const certificateErrors = new WeakSet<Error>();
 export const isCertificateError = (error: Error | null) => error !== null && certificateErrors.has(error);
 
 /** The asynchronous context of the module. In that of a request, the probes would fill the request's trace for ever. */
-const detached = new AsyncResource('GrammeWatch');
+const detached = new AsyncResource('GrammeHealth');
 
 export class NodeSocket implements Socket {
   readonly socket: net.Socket;
@@ -100,7 +100,7 @@ function open(where: net.TcpNetConnectOpts, secure: tls.ConnectionOptions | unde
 }
 
 export class NodePorts implements Ports {
-  /** False if the links keep no process alive. */
+  /** False if the upstream connections keep no process alive. */
   isReferenced = true;
   private readonly options: DialOptions;
 
@@ -146,7 +146,7 @@ export class NodePorts implements Ports {
     return { cancel };
   }
 
-  dial(address: Address, handler: SocketHandler, purpose: 'link' | 'probe'): NodeSocket {
+  dial(address: Address, handler: SocketHandler, purpose: 'upstream' | 'probe'): NodeSocket {
     const make = () => new NodeSocket(address, this.options, handler);
     const made = purpose === 'probe' ? detached.runInAsyncScope(make) : make();
     if (purpose === 'probe' || !this.isReferenced) made.socket.unref();

@@ -1,8 +1,9 @@
 /**
  * Keeps a command that the program has not awaited from ending the process when a lost connection fails it.
  *
- * `GrammeRedis.sendCommand` covers the promise of a command. For a transaction and in an automatic pipeline, ioredis gives the
- * program another promise, which this file covers. All other errors stay unhandled rejections, as with plain ioredis.
+ * `GrammeRedis.sendCommand` covers the promise of a command. For a transaction and in an automatic pipeline, ioredis
+ * gives the program another promise, which this file covers. All other errors stay unhandled rejections, as with plain
+ * ioredis.
  */
 import { Redis } from 'ioredis';
 import { isOfFailure, withCode } from './errors.ts';

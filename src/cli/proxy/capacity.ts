@@ -1,9 +1,11 @@
-/** Finds how many clients the proxy's process has room for. Beyond its limit of open files it could not even refuse one. */
+/**
+ * Finds how many clients the proxy's process has room for. Beyond its limit of open files it could not even refuse one.
+ */
 import { MAX_CONNECTIONS } from '../../platform/net/http.ts';
 import type { ProxyOptions } from './options.ts';
 
 /** The memory of an idle client with its two sockets, in bytes, without and with TLS to the nodes. */
-export const CLIENT_BYTES = { plain: 16 * 1024, secure: 64 * 1024 };
+export const CLIENT_BYTES = { plain: 16 * 1024, secure: 72 * 1024 };
 /** Idle clients may take this share of `--max-memory-bytes`. */
 const IDLE_SHARE = 3 / 4;
 /** The open files of Node.js itself and of the pages, and those for the probes of each node. */

@@ -3,8 +3,8 @@
  * in the right order. A client exists until both its socket and its circuit have closed.
  */
 import type { Socket } from 'node:net';
+import type { Circuit } from '../../connect/circuit/circuit.ts';
 import { errorReply } from '../../connect/core/answers.ts';
-import type { Circuit } from '../../connect/core/circuit.ts';
 import type { Front, MoveReason } from '../../connect/core/front.ts';
 import type { Address } from '../../connect/wire/ports.ts';
 import { NodeError } from '../../connect/wire/values.ts';
@@ -13,7 +13,9 @@ import { NodeError } from '../../connect/wire/values.ts';
 const PAUSE_BYTES = 1024 * 1024;
 /** More bytes of unread output close a client that has never had the right to run a command. */
 const MAX_STRANGER_OUTPUT_BYTES = 64 * 1024;
-/** After its last reply has left, a socket waits this many ms for the program's close. A reset could destroy that reply. */
+/**
+ * After its last reply has left, a socket waits this many ms for the program's close. A reset could destroy that reply.
+ */
 const LINGER_MS = 1000;
 
 export type Limit = 'output' | 'stranger' | 'memory';
@@ -25,7 +27,7 @@ export interface Owner {
   readonly clientBytes: number;
   /** Called when the memory that a client holds has changed by this many bytes. */
   onGrowth(bytes: number): void;
-  onLink(address: Address, reason: MoveReason | null): void;
+  onUpstream(address: Address, reason: MoveReason | null): void;
   onDoubts(count: number): void;
   /** Called when a circuit has ended against the will of its program. */
   onFailure(error: Error): void;
@@ -117,8 +119,8 @@ export class Client implements Front {
     owner.onGrowth(this.recount());
   }
 
-  onLink(address: Address, reason: MoveReason | null): void {
-    this.owner.onLink(address, reason);
+  onUpstream(address: Address, reason: MoveReason | null): void {
+    this.owner.onUpstream(address, reason);
   }
 
   onDoubts(count: number): void {

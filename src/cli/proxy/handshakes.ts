@@ -34,7 +34,7 @@ export class Handshakes extends NodePorts {
     this.warn = warn;
   }
 
-  override dial(address: Address, handler: SocketHandler, purpose: 'link' | 'probe'): NodeSocket {
+  override dial(address: Address, handler: SocketHandler, purpose: 'upstream' | 'probe'): NodeSocket {
     const made = super.dial(address, handler, purpose);
     const [name, socket] = [nameOf(address), made.socket as TLSSocket];
     const note = (validUntil: number) => this.last.set(name, { validUntil, checkedAt: this.now() });

@@ -26,7 +26,9 @@ const ARITIES = new Map(SUBCOMMANDS.flatMap(([arity, names]) => names.split(' ')
 
 const DISABLED = errorReply('ERR This instance has cluster support disabled');
 
-/** Returns the mask of a command that Redis refuses before it checks the login. In a transaction it fails the `EXEC`. */
+/**
+ * Returns the mask of a command that Redis refuses before it checks the login. In a transaction it fails the `EXEC`.
+ */
 function malformed(text: string): Masked {
   return { words: ['ECHO'], rewrite: () => errorReply(`ERR ${text.replace(/[\r\n]/g, ' ')}`) };
 }

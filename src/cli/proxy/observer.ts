@@ -1,9 +1,11 @@
-/** Follows the node that the proxy's clients use. As a watcher, it also keeps the probes running while no client exists. */
+/**
+ * Follows the node that the proxy's clients use. It also keeps the probes running while no client exists.
+ */
 import { formatAddress } from '../../base/address.ts';
 import type { MoveReason } from '../../connect/core/front.ts';
-import type { Party } from '../../connect/watch/choice.ts';
-import type { Host } from '../../connect/watch/host.ts';
-import type { Findings, Watch, Watcher } from '../../connect/watch/watch.ts';
+import type { Party } from '../../connect/health/choice.ts';
+import type { Findings, HealthChecker, HealthObserver } from '../../connect/health/health-checker.ts';
+import type { Host } from '../../connect/health/host.ts';
 import type { Address } from '../../connect/wire/ports.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Handshakes } from './handshakes.ts';
@@ -27,43 +29,43 @@ const REASONS: Record<MoveReason, string> = {
 
 export const nameOf = ({ address }: Host) => formatAddress(address.host, address.port);
 
-export class Observer implements Watcher {
+export class Observer implements HealthObserver {
   readonly moves: Record<MoveReason, number> = { stopping: 0, unwell: 0, better: 0, gone: 0, broken: 0 };
   /** True if a node can take the commands of a new client. */
   hasNode = false;
   /** The node that the log has named last. */
   private host: Host | null = null;
   private lacksRightsSince: number | null = null;
-  private readonly watch: Watch;
+  private readonly health: HealthChecker;
   private readonly party: Party;
   private readonly ports: Handshakes;
   private readonly log: Log;
   private readonly warn: Warn;
 
-  constructor(watch: Watch, party: Party, ports: Handshakes, log: Log, warn: Warn) {
+  constructor(health: HealthChecker, party: Party, ports: Handshakes, log: Log, warn: Warn) {
     this.warn = warn;
-    this.watch = watch;
+    this.health = health;
     this.party = party;
     this.ports = ports;
     this.log = log;
   }
 
   review({ good }: Findings): void {
-    const { watch, ports } = this;
+    const { health, ports } = this;
     this.hasNode = good.some(({ address }) => ports.review(address));
-    const refusal = watch.hosts.map((host) => host.refusal).find((why) => why === 'password' || why === 'rights');
+    const refusal = health.hosts.map((host) => host.refusal).find((why) => why === 'password' || why === 'rights');
     if (refusal === undefined) this.lacksRightsSince = null;
     else if (refusal === 'password' || ports.now() - (this.lacksRightsSince ??= ports.now()) >= RIGHTS_HINT_MS)
       this.warn(refusal, RIGHTS_HINTS[refusal]);
   }
 
   /** Logs a move when the first client has arrived at the party's new node. */
-  onLink(address: Address, reason: MoveReason | null): void {
+  onUpstream(address: Address, reason: MoveReason | null): void {
     const old = this.host;
-    const host = this.party.host ?? this.watch.hosts[0];
+    const host = this.party.host ?? this.health.hosts[0];
     if (host === old || host.address !== address) return;
     // A new client knows no reason, but those that are about to follow it do.
-    if (reason === null && old !== null && old.links > 0) return;
+    if (reason === null && old !== null && old.upstreams > 0) return;
     this.host = host;
     if (old === null || reason === null) this.log.info({}, `the clients use ${nameOf(host)}`);
     else {

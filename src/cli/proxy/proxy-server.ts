@@ -1,17 +1,17 @@
 /**
- * The proxy, which is the second front of the client core (`connect/core`). It gives each accepted socket a circuit. All
- * circuits form one party, so they use one node and move together.
+ * The proxy, which is the second front of the client core (`connect/core`). It gives each accepted socket a circuit.
+ * All circuits form one party, so they use one node and move together.
  */
 import net from 'node:net';
 import type { ConnectionOptions } from 'node:tls';
 import { formatAddress, isLoopback } from '../../base/address.ts';
+import { Circuit } from '../../connect/circuit/circuit.ts';
 import { errorReply } from '../../connect/core/answers.ts';
-import { Circuit } from '../../connect/core/circuit.ts';
+import { Backend } from '../../connect/core/backend.ts';
 import type { CircuitOptions, Front, MoveReason } from '../../connect/core/front.ts';
 import { IdlePool } from '../../connect/core/idle-pool.ts';
 import { GapError } from '../../connect/core/lifecycle.ts';
-import { Upstream } from '../../connect/core/upstream.ts';
-import { Party } from '../../connect/watch/choice.ts';
+import { Party } from '../../connect/health/choice.ts';
 import type { Address } from '../../connect/wire/ports.ts';
 import { type HttpPages, servePages } from '../../platform/net/http.ts';
 import { openReadableLog } from '../../platform/os/log.ts';
@@ -59,7 +59,7 @@ export class ProxyServer implements Owner {
   private readonly pool: IdlePool;
   private readonly party = new Party(true);
   private readonly ports: Handshakes;
-  private readonly upstream: Upstream;
+  private readonly backend: Backend;
   private readonly observer: Observer;
   private readonly clients: Clients;
   private readonly circuitOptions: Record<'local' | 'remote', CircuitOptions>;
@@ -74,8 +74,8 @@ export class ProxyServer implements Owner {
     this.dial = { tls, connectTimeout: CONNECT_MS, keepAlive: KEEP_ALIVE_MS };
     this.ports = new Handshakes(this.dial, this.warn);
     this.pool = new IdlePool(this.ports);
-    this.upstream = new Upstream(addresses, this.ports, login, this.pool);
-    this.observer = new Observer(this.upstream.watch, this.party, this.ports, this.log, this.warn);
+    this.backend = new Backend(addresses, this.ports, login, this.pool);
+    this.observer = new Observer(this.backend.health, this.party, this.ports, this.log, this.warn);
     this.clients = new Clients(options.maxMemoryBytes);
     const common: CircuitOptions = {
       patienceMs: options.waitMs,
@@ -93,7 +93,7 @@ export class ProxyServer implements Owner {
 
   async start(): Promise<void> {
     const { bind, port, unixsocket, metricsPort, metricsBind = bind } = this.options;
-    const { log, upstream, capacity } = this;
+    const { log, backend, capacity } = this;
     const places = [await listenAtPort(this.listener(guardOf), bind, port)];
     if (unixsocket !== undefined) {
       const listener = this.listener(() => 'local');
@@ -109,9 +109,9 @@ export class ProxyServer implements Owner {
     }
     const onError = (error: Error) => this.warn('accept', `a connection was not accepted: ${error.message}`);
     for (const server of this.listeners) server.on('error', onError);
-    log.info({}, `ready at ${places.join(' and ')}, for ${upstream.watch.hosts.map(nameOf).sort().join(' ')}`);
+    log.info({}, `ready at ${places.join(' and ')}, for ${backend.health.hosts.map(nameOf).sort().join(' ')}`);
     if (capacity.warning !== null) log.warn({}, capacity.warning);
-    upstream.watch.join(this.observer);
+    backend.health.join(this.observer);
   }
 
   private listener(guard: typeof guardOf): net.Server {
@@ -127,7 +127,7 @@ export class ProxyServer implements Owner {
     const { all } = this.clients;
     if (all.size < this.capacity.maxClients) {
       all.add(
-        new Client(socket, this, (front: Front) => new Circuit(this.upstream, this.party, this.ports, front, options)),
+        new Client(socket, this, (front: Front) => new Circuit(this.backend, this.party, this.ports, front, options)),
       );
       return;
     }
@@ -159,7 +159,7 @@ export class ProxyServer implements Owner {
     for (const client of clients.all) client.abort();
     await clients.emptied(ABORT_MS);
     for (const client of clients.all) client.destroy();
-    this.upstream.watch.leave(this.observer);
+    this.backend.health.leave(this.observer);
     this.pool.clear();
     this.pages?.close();
   }
@@ -170,7 +170,7 @@ export class ProxyServer implements Owner {
       ready: Number(observer.hasNode && !this.isStopping),
       clients: clients.all.size,
       buffer_bytes: clients.bytes,
-      node_links: Object.fromEntries(this.upstream.watch.hosts.map((host) => [nameOf(host), host.links])),
+      node_links: Object.fromEntries(this.backend.health.hosts.map((host) => [nameOf(host), host.upstreams])),
       moves_total: observer.moves,
       in_doubt_total: this.doubts,
       dropped_clients_total: this.dropped,
@@ -183,8 +183,8 @@ export class ProxyServer implements Owner {
     this.clients.grow(bytes);
   }
 
-  onLink(address: Address, reason: MoveReason | null): void {
-    this.observer.onLink(address, reason);
+  onUpstream(address: Address, reason: MoveReason | null): void {
+    this.observer.onUpstream(address, reason);
   }
 
   onDoubts(count: number): void {

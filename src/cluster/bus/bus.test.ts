@@ -567,7 +567,7 @@ test('a node of 0.9.0 is refused whoever dials, and both logs say once how to up
         now,
         /versions 10 to 11, this node versions 12 to 13\. It runs a release older than 0\.10\.0\. Stop all such nodes and start them with this release, or first upgrade all nodes of all sites to 0\.10\.0/,
       ],
-      [old, /version 12, this node versions 10 to 11\. Upgrade all nodes from one release to the next/],
+      [old, /versions 12 to 13, this node versions 10 to 11\. Upgrade all nodes from one release to the next/],
     ] as const) {
       assert.match(end.refusals[0], why);
       const warnings = end.log.lines.filter((l) => l.level === 'warn');

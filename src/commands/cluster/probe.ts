@@ -1,5 +1,5 @@
 /**
- * Implements `DYNAMO PROBE`, which the package's client sends to a few nodes several times a second (`connect/watch`). The
+ * Implements `DYNAMO PROBE`, which the package's client sends to a few nodes several times a second (`connect/health`). The
  * reply is also the notice of a clean stop, since a stopping node serves for a few more seconds at most.
  */
 import { reachesMajority } from '../../services/failover/standing.ts';

@@ -2,17 +2,17 @@
  * Guards against programs that have not logged in. A node sees only the proxy, so its own guards do not apply.
  *
  * - A program may make its circuit hold only `MAX_STRANGER_BYTES` until a node has let it run a command.
- * - A program on another machine must log in first, and never as a default user without a password, as the protected mode
- *   of a node would demand.
+ * - A program on another machine must log in first, and never as a default user without a password, as the protected
+ *   mode of a node would demand.
  */
 
 import type { Login } from '../wire/login.ts';
 import { decode, ERROR, type Words } from '../wire/values.ts';
 import { errorReply } from './answers.ts';
 import type { CircuitOptions } from './front.ts';
-import type { Step } from './link.ts';
 import { Request } from './request.ts';
 import { isRefusal, step } from './restore.ts';
+import type { Step } from './upstream-connection.ts';
 
 export const MAX_STRANGER_BYTES = 64 * 1024;
 
@@ -53,7 +53,7 @@ export class Admission {
     this.isAdmitted = guard === undefined;
   }
 
-  /** Returns the hidden commands that a new link needs before any login. */
+  /** Returns the hidden commands that a new upstream connection needs before any login. */
   steps(): Step[] {
     const note: Step['accepts'] = (reply) => {
       this.isNodeOpen = !isRefusal(reply, 'NOAUTH');

@@ -1,6 +1,6 @@
 /**
- * Sorts commands by what a lost link means for them. A command that is not listed here counts as a write, so it is never
- * sent twice. A test compares the reads with the server's table of commands.
+ * Sorts commands by what a lost upstream connection means for them. A command that is not listed here counts as a
+ * write, so it is never sent twice. A test compares the reads with the server's table of commands.
  */
 import type { Words } from '../wire/values.ts';
 

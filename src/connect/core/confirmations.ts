@@ -1,6 +1,6 @@
 /**
- * Keeps `WAIT` and `WAITAOF` truthful. They cover only the writes of their own link, so on a new link they
- * would report success for writes that they know nothing of.
+ * Keeps `WAIT` and `WAITAOF` truthful. They cover only the writes of their own upstream connection, so on a new
+ * upstream connection they would report success for writes that they know nothing of.
  */
 
 import type { Value } from '../wire/values.ts';
@@ -18,12 +18,12 @@ function copiesIn({ name }: Request, numbers: readonly unknown[]): Copies {
 
 export class Confirmations {
   private present = NO_WRITES;
-  /** The least that any writes of earlier links have reached. */
+  /** The least that any writes of earlier upstream connections have reached. */
   private earlier = NO_WRITES;
   private writes = 0;
   /** The value of `writes` at the last `WAIT` or `WAITAOF`, or null if the program has sent none. */
   private waitedUpTo: number | null = null;
-  /** True if a `WAIT` or `WAITAOF` has told the program how far all writes of this link have got. */
+  /** True if a `WAIT` or `WAITAOF` has told the program how far all writes of this upstream connection have got. */
   private isAnswered = false;
   /** True if the program has been told what is known of the earlier writes. Its next write then starts afresh. */
   private isReported = false;
@@ -42,7 +42,7 @@ export class Confirmations {
     this.earlier = NO_WRITES;
   }
 
-  /** Returns false if the command asks for more than the writes of earlier links are known to have. */
+  /** Returns false if the command asks for more than the writes of earlier upstream connections are known to have. */
   admitWait(request: Request): boolean {
     request.writesBefore = this.waitedUpTo = this.writes;
     const isRefused = copiesIn(request, request.words.slice(1)).some((wanted, i) => wanted > this.earlier[i]);

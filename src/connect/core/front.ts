@@ -4,13 +4,13 @@ import type { Address } from '../wire/ports.ts';
 import type { Words } from '../wire/values.ts';
 
 /**
- * Why a circuit has left its link.
+ * Why a circuit has left its upstream connection.
  *
  * - `stopping`: the node has announced its stop.
  * - `unwell`: the node is cut off from its cluster, or can't write.
  * - `better`: the node is well, but the circuit belongs at another, such as the lead.
  * - `gone`: the node has fallen silent.
- * - `broken`: the link has closed without a notice.
+ * - `broken`: the upstream connection has closed without a notice.
  */
 export type MoveReason = 'stopping' | 'unwell' | 'better' | 'gone' | 'broken';
 
@@ -22,16 +22,16 @@ export interface Front {
    */
   onReplies(bytes: Buffer, hasMore: boolean): void;
   /**
-   * Called once, behind the last reply. The requests that still have no reply have changed nothing or are blocking pops,
-   * unless `Circuit.isTorn` is true.
+   * Called once, behind the last reply. The requests that still have no reply have changed nothing or are blocking
+   * pops, unless `Circuit.isTorn` is true.
    * @param error a `NodeError` if a node has refused the circuit, or null if the program has ended it
    */
   onClose(error: Error | null): void;
-  /** Called when a link has opened. The reason is null for the first. */
-  onLink?(address: Address, reason: MoveReason | null): void;
-  /** Called when an open link has ended. */
+  /** Called when an upstream connection has opened. The reason is null for the first. */
+  onUpstream?(address: Address, reason: MoveReason | null): void;
+  /** Called when an open upstream connection has ended. */
   onLoss?(): void;
-  /** Called with the number of a lost link's requests that have ended in doubt. */
+  /** Called with the number of a lost upstream connection's requests that have ended in doubt. */
   onDoubts?(count: number): void;
   /** Called when all that the program has cached under `CLIENT TRACKING` is invalid. */
   onInvalidate?(): void;
@@ -43,7 +43,9 @@ export interface Front {
   login?(): Login | null;
 }
 
-/** Changes one request and its reply. Within a transaction, `rewrite` gets the request's part of the reply to `EXEC`. */
+/**
+ * Changes one request and its reply. Within a transaction, `rewrite` gets the request's part of the reply to `EXEC`.
+ */
 export interface Masked {
   /** The request that is sent in its place. */
   readonly words?: Words;
@@ -60,18 +62,23 @@ export interface CircuitOptions {
   readonly resends: boolean;
   /** False if the circuit opens no sessions, so that a write without a reply is always in doubt. */
   readonly sessions: boolean;
-  /** What becomes of a subscriber that may have missed messages: it is closed, subscribes again, or loses its channels. */
+  /**
+   * What becomes of a subscriber that may have missed messages: it is closed, subscribes again, or loses its channels.
+   */
   readonly afterGap: 'close' | 'resubscribe' | 'forget';
   /** A longer request ends the circuit. */
   readonly maxRequestBytes: number;
   /**
-   * With more bytes of unanswered requests, the program must wait. A longer reply flows through before it is whole, and a
-   * larger transaction is not carried over to another link.
+   * With more bytes of unanswered requests, the program must wait. A longer reply flows through before it is whole, and
+   * a larger transaction is not carried over to another upstream connection.
    */
   readonly maxPendingBytes: number;
   /** Set for a program that the front does not trust (`admission.ts`). */
   readonly guard?: 'local' | 'remote';
-  /** True if the sockets show a certificate of the front. A link then gives up the user that a node grants for it. */
+  /**
+   * True if the sockets show a certificate of the front. An upstream connection then gives up the user that a node
+   * grants for it.
+   */
   readonly showsCertificate?: boolean;
   /** The texts and SHA1s of scripts that only read. */
   readonly readOnlyScripts?: ReadonlySet<string>;

@@ -2,11 +2,11 @@
  * Keeps the sockets that short connections have left, so that the next ones need no handshake. A socket serves another
  * program only after its node has confirmed a `RESET`, and has sent nothing else.
  */
-import type { Host } from '../watch/host.ts';
+import type { Host } from '../health/host.ts';
 import type { Ports, Timer } from '../wire/ports.ts';
 import { encode } from '../wire/values.ts';
-import type { Channel } from './link.ts';
 import type { Settings } from './settings.ts';
+import type { Channel } from './upstream-connection.ts';
 
 /** The pool holds this many sockets, each for this many ms. */
 export const MAX_IDLE_SOCKETS = 128;
@@ -52,7 +52,9 @@ export class IdlePool {
     this.timer ??= this.ports.after(IDLE_MS, () => this.expire());
   }
 
-  /** Returns the socket to this host that was used last, so that the surplus ones expire. Returns null if there is none. */
+  /**
+   * Returns the socket to this host that was used last, so that the surplus ones expire. Returns null if there is none.
+   */
   take(host: Host): Channel | null {
     const isFit = (idle: Idle) => idle.host === host && idle.expected === '' && idle.since > host.socketsLostAt;
     const at = this.all.findLastIndex(isFit);

@@ -1,13 +1,14 @@
 /**
  * A planned move, which follows a node's stop, a cut or a new lead. The program first finishes what needs the present
- * link, such as a `WATCH` and its `EXEC`. Then new requests wait, and the link ends when it has all its replies. So no
- * request is in doubt.
+ * upstream connection, such as a `WATCH` and its `EXEC`. Then new requests wait, and the upstream connection ends when
+ * it has all its replies. So no request is in doubt.
  */
-import type { Host } from '../watch/host.ts';
-import type { Findings } from '../watch/watch.ts';
+
+import type { Findings } from '../health/health-checker.ts';
+import type { Host } from '../health/host.ts';
 import type { Timer } from '../wire/ports.ts';
-import type { Link } from './link.ts';
 import type { CircuitState } from './state.ts';
+import type { UpstreamConnection } from './upstream-connection.ts';
 
 /** The program has this many ms to finish, and more at a stopping node that waits for its clients. */
 const FINISH_MS = 500;
@@ -20,25 +21,25 @@ const SESSION_UNWELL_MS = 300;
 export type PlannedReason = 'stopping' | 'unwell' | 'better';
 
 /**
- * Returns the reason for which an open link should be left, or null.
+ * Returns the reason for which an open upstream connection should be left, or null.
  * @param home the host at which the circuit belongs if it is free to move
  * @param movesTogether true if it follows that host even while it is blocked, subscribed or tracking
  */
 export function reasonToMove(
   { settings, tracking, options }: CircuitState,
-  link: Link,
+  upstream: UpstreamConnection,
   findings: Findings,
   home: Host | undefined,
   movesTogether: boolean,
 ): PlannedReason | null {
-  const { host, blocker } = link;
+  const { host, blocker } = upstream;
   const verdict = findings.verdictOn(host, options.silenceMs);
   if (verdict === 'unwell' || (verdict === 'stopping' && findings.good.length > 0)) return verdict;
   if (host.silentMs > 0) return null;
   const { receiverHost } = tracking;
   if (receiverHost !== undefined)
     return receiverHost !== host && findings.good.includes(receiverHost) ? 'better' : null;
-  const wouldLose = link.watch === 'active' || settings.isMonitor;
+  const wouldLose = upstream.watch === 'active' || settings.isMonitor;
   const isPinned = blocker !== null || settings.subscribed > 0 || tracking.isOn;
   if (wouldLose || (isPinned && !movesTogether) || home === undefined || home === host) return null;
   // Two hosts may lead to one node.
@@ -51,17 +52,17 @@ export class Move {
   private readonly leaveBy: number;
   private readonly timers: Timer[];
   private readonly state: CircuitState;
-  private readonly link: Link;
+  private readonly upstream: UpstreamConnection;
 
   /** @param onTime called when one of the move's timeouts has passed */
-  constructor(reason: PlannedReason, state: CircuitState, link: Link, onTime: () => void) {
+  constructor(reason: PlannedReason, state: CircuitState, upstream: UpstreamConnection, onTime: () => void) {
     const { ports } = state;
-    const finishMs = reason === 'stopping' && link.host.report?.saysGoodbye ? LONG_FINISH_MS : FINISH_MS;
+    const finishMs = reason === 'stopping' && upstream.host.report?.saysGoodbye ? LONG_FINISH_MS : FINISH_MS;
     this.reason = reason;
     this.state = state;
-    this.link = link;
+    this.upstream = upstream;
     this.finishBy = ports.now() + finishMs;
-    const unwellMs = link.session.current.token === null ? UNWELL_MS : SESSION_UNWELL_MS;
+    const unwellMs = upstream.session.current.token === null ? UNWELL_MS : SESSION_UNWELL_MS;
     this.leaveBy = reason === 'unwell' ? ports.now() + unwellMs : Number.POSITIVE_INFINITY;
     // A timer may fire a little before its time.
     this.timers = [finishMs, unwellMs].map((ms) => ports.after(ms + 2, onTime));
@@ -71,12 +72,12 @@ export class Move {
     for (const timer of this.timers) timer.cancel();
   }
 
-  /** True if the next request waits for the next link. */
+  /** True if the next request waits for the next upstream connection. */
   get holdsRequests(): boolean {
-    const { link } = this;
+    const { upstream } = this;
     const { queue, settings, confirmations, ports } = this.state;
-    const isPinned = link.watch === 'active' || settings.transaction?.queued === null;
-    if (!isPinned && !link.isCaching && !confirmations.expectsWait) return true;
+    const isPinned = upstream.watch === 'active' || settings.transaction?.queued === null;
+    if (!isPinned && !upstream.isCaching && !confirmations.expectsWait) return true;
     if (ports.now() < this.finishBy || (isPinned && this.reason === 'better')) return false;
     // The end of what the program has begun still passes, if it is there.
     const { next } = queue;
@@ -84,19 +85,19 @@ export class Move {
   }
 
   /**
-   * Says what to do with the link now. To *hang up* is to close this side and read on. The node then ends a blocked
-   * command without losing an item, which only the node can do.
+   * Says what to do with the upstream connection now. To *hang up* is to close this side and read on. The node then
+   * ends a blocked command without losing an item, which only the node can do.
    */
   get step(): 'wait' | 'hang up' | 'leave' {
-    const { link, reason, state } = this;
+    const { upstream, reason, state } = this;
     const isOverdue = state.ports.now() >= this.leaveBy;
-    if (isOverdue && link.session.current.token !== null && link.phase !== 'closed') return 'leave';
-    if (link.phase !== 'open') return 'wait';
+    if (isOverdue && upstream.session.current.token !== null && upstream.phase !== 'closed') return 'leave';
+    if (upstream.phase !== 'open') return 'wait';
     if (isOverdue) return 'hang up';
     const isSubscriber = state.settings.subscribed > 0 && !state.settings.isMonitor && reason !== 'unwell';
-    if (link.blocker !== null && isSubscriber) return state.queue.sentCount === 1 ? 'leave' : 'wait';
-    // A stopping node closes the link of a blocked command by itself.
-    if (link.blocker !== null) return reason === 'stopping' || link.watch === 'active' ? 'wait' : 'hang up';
+    if (upstream.blocker !== null && isSubscriber) return state.queue.sentCount === 1 ? 'leave' : 'wait';
+    // A stopping node closes the upstream connection of a blocked command by itself.
+    if (upstream.blocker !== null) return reason === 'stopping' || upstream.watch === 'active' ? 'wait' : 'hang up';
     return state.queue.sentCount === 0 && this.holdsRequests ? 'leave' : 'wait';
   }
 }

@@ -1,41 +1,45 @@
 /**
- * Lets a subscriber hear each message once while it moves. For a moment both its links are subscribed. The messages of
- * the old link pass at once. Those of the new link wait until the old one has closed, and pass unless they are repeats.
+ * Lets a subscriber hear each message once while it moves. For a moment both its upstream connections are subscribed.
+ * The messages of the old upstream connection pass at once. Those of the new upstream connection wait until the old one
+ * has closed, and pass unless they are repeats.
  *
  * A message is known by its bytes and its id. A plain Redis gives no ids, so equal messages may then count as repeats.
  */
-import type { Link } from './link.ts';
+import type { UpstreamConnection } from './upstream-connection.ts';
 
-/** The new link may repeat a message for this many ms after the old one has closed. */
+/** The new upstream connection may repeat a message for this many ms after the old one has closed. */
 const REPEATS_MS = 3000;
 /** The memory of a noted message beside its bytes. */
 const ENTRY_BYTES = 100;
 
 export class Overlap {
-  /** The old link, until it has closed. */
-  old: Link | null;
-  /** True once the new link has been subscribed for so long that the old one has got all earlier messages. */
+  /** The old upstream connection, until it has closed. */
+  old: UpstreamConnection | null;
+  /**
+   * True once the new upstream connection has been subscribed for so long that the old one has got all earlier
+   * messages.
+   */
   isComplete = false;
   bytes = 0;
   private forgetsAt = Number.POSITIVE_INFINITY;
-  /** For the bytes of each message of the old link, its ids. */
+  /** For the bytes of each message of the old upstream connection, its ids. */
   private readonly heard = new Map<string, string[]>();
   private waiting: { id: string; message: Buffer }[] = [];
 
-  constructor(old: Link) {
+  constructor(old: UpstreamConnection) {
     this.old = old;
   }
 
   /** Returns true if the message is to be passed on now. */
-  passes(link: Link, id: string, message: Buffer): boolean {
+  passes(upstream: UpstreamConnection, id: string, message: Buffer): boolean {
     if (this.old === null) return !this.isRepeat(id, message);
     this.bytes += message.length + ENTRY_BYTES;
-    if (link !== this.old) this.waiting.push({ id, message });
+    if (upstream !== this.old) this.waiting.push({ id, message });
     else {
       const text = message.toString('latin1');
       if (!this.heard.get(text)?.push(id)) this.heard.set(text, [id]);
     }
-    return link === this.old;
+    return upstream === this.old;
   }
 
   private isRepeat(id: string, message: Buffer): boolean {
@@ -46,7 +50,10 @@ export class Overlap {
     return at >= 0;
   }
 
-  /** Forgets a new link that has failed. Its successor subscribes later, and so repeats nothing of the time before. */
+  /**
+   * Forgets a new upstream connection that has failed. Its successor subscribes later, and so repeats nothing of the
+   * time before.
+   */
   startOver(): void {
     if (this.old === null) return;
     this.heard.clear();
@@ -54,7 +61,7 @@ export class Overlap {
     this.bytes = 0;
   }
 
-  /** Notes that the old link has closed, and returns the messages that have waited for that. */
+  /** Notes that the old upstream connection has closed, and returns the messages that have waited for that. */
   end(now: number): Buffer[] {
     this.old = null;
     this.forgetsAt = now + REPEATS_MS;

@@ -6,11 +6,11 @@ import { Framer, INCOMPLETE } from '../wire/framer.ts';
 import { splitInline } from '../wire/inline.ts';
 import { bytesOf } from '../wire/values.ts';
 import type { CircuitOptions } from './front.ts';
-import type { Link } from './link.ts';
 import { Overlap } from './overlap.ts';
 import { RequestQueue } from './request-queue.ts';
 import { RequestReader } from './request-reader.ts';
 import { MAX_SCRIPT_BYTES, Scripts } from './scripts.ts';
+import type { UpstreamConnection } from './upstream-connection.ts';
 
 const piecesOf = (text: string, size: number) => text.match(RegExp(`[^]{1,${size}}`, 'g'))!.map(bytesOf);
 
@@ -63,8 +63,8 @@ test('an inline command may have quotes and escapes', () => {
   for (const line of ['"a"b', "'a", "'a'b'"]) assert.equal(splitInline(line), null, line);
 });
 
-test('a message of both links passes once, by its id or else by its bytes', () => {
-  const [old, fresh, same] = [{} as Link, {} as Link, bytesOf('same')];
+test('a message of both upstream connections passes once, by its id or else by its bytes', () => {
+  const [old, fresh, same] = [{} as UpstreamConnection, {} as UpstreamConnection, bytesOf('same')];
   const overlap = new Overlap(old);
   for (const id of ['a-1', '', 'a-3']) assert.ok(overlap.passes(old, id, same), id);
   for (const id of ['a-1', 'a-2']) assert.ok(!overlap.passes(fresh, id, same), id);

@@ -1,22 +1,25 @@
 /**
- * Reads what a node sends, notes what each reply confirms, and passes it on. A reply is passed on only when it is whole,
- * because half a reply could not be taken back. The exception is a plain reply that is too long to hold.
+ * Reads what a node sends, notes what each reply confirms, and passes it on. A reply is passed on only when it is
+ * whole, because half a reply could not be taken back. The exception is a plain reply that is too long to hold.
  */
 import { INCOMPLETE, INVALID, splitArray } from '../wire/framer.ts';
 import { ARRAY, decode, ERROR, fieldOf, firstWord, NodeError, PUSH, SIMPLE, type Value } from '../wire/values.ts';
 import { HeardIds } from './heard-ids.ts';
-import type { Link } from './link.ts';
 import type { Request, Transaction } from './request.ts';
 import { bytesKeptBy } from './request-queue.ts';
 import type { Sender } from './sender.ts';
 import type { CircuitState } from './state.ts';
+import type { UpstreamConnection } from './upstream-connection.ts';
 
 /** The errors with which a node turns a new connection away, before it has read anything. */
 const TURNED_AWAY = /^(ERR max number of clients|DENIED )/;
 const MESSAGES = new Set(['message', 'pmessage', 'smessage']);
 const CONFIRMATION = /^([ps]?)(un)?subscribe$/;
 
-/** How far a `SUBSCRIBE` or the like has got: the confirmations that it needs, that this link has given, and that passed. */
+/**
+ * How far a `SUBSCRIBE` or the like has got: the confirmations that it needs, that this upstream connection has given,
+ * and that passed.
+ */
 interface Progress {
   readonly request: Request;
   readonly wanted: number;
@@ -37,89 +40,94 @@ export class Receiver {
     this.sender = sender;
   }
 
-  read(link: Link, chunk: Buffer): void {
+  read(upstream: UpstreamConnection, chunk: Buffer): void {
     const { output, queue } = this.state;
-    const { parts } = link;
-    for (let at = 0, end = 0; at < chunk.length && link.phase !== 'closed' && !this.hasQuit; at = end) {
-      end = link.framer.scan(chunk, at);
-      if (end === INVALID) link.close(new Error('the server does not speak RESP'));
-      if (end === INCOMPLETE) this.keepPart(link, chunk.subarray(at));
+    const { parts } = upstream;
+    for (let at = 0, end = 0; at < chunk.length && upstream.phase !== 'closed' && !this.hasQuit; at = end) {
+      end = upstream.framer.scan(chunk, at);
+      if (end === INVALID) upstream.close(new Error('the server does not speak RESP'));
+      if (end === INCOMPLETE) this.keepPart(upstream, chunk.subarray(at));
       if (end < 0) return;
-      const isSplit = link.firstByte !== 0;
-      if (this.isPlain(link, isSplit ? link.firstByte : chunk[at])) {
+      const isSplit = upstream.firstByte !== 0;
+      if (this.isPlain(upstream, isSplit ? upstream.firstByte : chunk[at])) {
         if (isSplit) output.passTorn(parts.take());
         output.pass(chunk, at, end);
         if (isSplit) output.endReply();
         queue.shift();
-      } else if (!isSplit) this.onValue(link, chunk, at, end);
+      } else if (!isSplit) this.onValue(upstream, chunk, at, end);
       else {
         const whole = parts.join(chunk.subarray(at, end));
-        this.onValue(link, whole, 0, whole.length);
+        this.onValue(upstream, whole, 0, whole.length);
       }
-      link.firstByte = 0;
+      upstream.firstByte = 0;
       if (queue.first?.isLocal) this.answerLocals();
     }
   }
 
   /** Returns true for the usual reply, which passes without a look at more than its first byte. */
-  private isPlain(link: Link, type: number): boolean {
+  private isPlain(upstream: UpstreamConnection, type: number): boolean {
     const { queue, settings, tracking, admission, output } = this.state;
-    if (output.isTorn) return link === this.state.link;
-    if (type === PUSH || !queue.awaited?.isPlain || !link.hasAnswered || link !== this.state.link) return false;
+    if (output.isTorn) return upstream === this.state.upstream;
+    if (type === PUSH || !queue.awaited?.isPlain || !upstream.hasAnswered || upstream !== this.state.upstream)
+      return false;
     const hearsArrays = settings.isMonitor || (settings.subscribed > 0 && settings.protocol === 2);
     return !hearsArrays && tracking.caching === null && admission.isAdmitted;
   }
 
-  private keepPart(link: Link, part: Buffer): void {
+  private keepPart(upstream: UpstreamConnection, part: Buffer): void {
     const { output, options } = this.state;
-    link.firstByte ||= part[0];
-    link.parts.add(part);
-    const isTooLong = output.isTorn || link.parts.bytes > options.maxPendingBytes;
-    if (isTooLong && this.isPlain(link, link.firstByte)) output.passTorn(link.parts.take());
+    upstream.firstByte ||= part[0];
+    upstream.parts.add(part);
+    const isTooLong = output.isTorn || upstream.parts.bytes > options.maxPendingBytes;
+    if (isTooLong && this.isPlain(upstream, upstream.firstByte)) output.passTorn(upstream.parts.take());
   }
 
-  private onValue(link: Link, buf: Buffer, start: number, end: number): void {
+  private onValue(upstream: UpstreamConnection, buf: Buffer, start: number, end: number): void {
     const { settings, queue, output } = this.state;
     const type = buf[start];
-    const request = link === this.state.link ? queue.awaited : undefined;
+    const request = upstream === this.state.upstream ? queue.awaited : undefined;
     // In RESP2, messages and confirmations are arrays, and come only to a connection that gets no other arrays.
     const isListener = settings.subscribed > 0 || (request?.kind === 'subscribe' && request.transaction === null);
     const isPush = type === PUSH || (type === ARRAY && settings.protocol === 2 && isListener);
     const word = isPush ? firstWord(buf, start, end) : '';
     const isMonitored = settings.isMonitor && type === SIMPLE && buf[start + 1] >= 48 && buf[start + 1] <= 57;
-    if (type === PUSH && word === 'goodbye') link.isSettled = true;
-    else if (type === PUSH && word === 'id') link.messageId = String((decode(buf, start) as Value[])[1]);
-    else if (MESSAGES.has(word)) this.onMessage(link, buf, start, end);
+    if (type === PUSH && word === 'goodbye') upstream.isSettled = true;
+    else if (type === PUSH && word === 'id') upstream.messageId = String((decode(buf, start) as Value[])[1]);
+    else if (MESSAGES.has(word)) this.onMessage(upstream, buf, start, end);
     else if (isMonitored || (type === PUSH && !CONFIRMATION.test(word))) output.pass(buf, start, end);
-    else if (link !== this.state.link && link.blocker !== null && link.blocker === queue.first) {
-      // A subscriber's old link has answered its blocked command.
+    else if (upstream !== this.state.upstream && upstream.blocker !== null && upstream.blocker === queue.first) {
+      // A subscriber's old upstream connection has answered its blocked command.
       queue.markSent();
-      this.complete(link.blocker, buf, start, end);
-    } else if (link === this.state.link && !this.isTurnedAway(link, buf, start)) {
-      link.noteAnswer();
-      if (link.hasSteps) link.onStepReply(buf.subarray(start, end));
+      this.complete(upstream.blocker, buf, start, end);
+    } else if (upstream === this.state.upstream && !this.isTurnedAway(upstream, buf, start)) {
+      upstream.noteAnswer();
+      if (upstream.hasSteps) upstream.onStepReply(buf.subarray(start, end));
       else if (CONFIRMATION.test(word)) this.onConfirmation(request, word, buf, start, end);
       else if (request !== undefined) this.complete(request, buf, start, end);
-      else link.close(type === ERROR ? (decode(buf, start) as Error) : new Error('the node has replied to no command'));
+      else
+        upstream.close(
+          type === ERROR ? (decode(buf, start) as Error) : new Error('the node has replied to no command'),
+        );
     }
   }
 
-  private isTurnedAway(link: Link, buf: Buffer, start: number): boolean {
-    const error = link.hasAnswered || buf[start] !== ERROR ? null : (decode(buf, start) as NodeError);
+  private isTurnedAway(upstream: UpstreamConnection, buf: Buffer, start: number): boolean {
+    const error = upstream.hasAnswered || buf[start] !== ERROR ? null : (decode(buf, start) as NodeError);
     if (error === null || !TURNED_AWAY.test(error.message)) return false;
-    link.isSettled = true;
-    link.close(error);
+    upstream.isSettled = true;
+    upstream.close(error);
     return true;
   }
 
-  private onMessage(link: Link, buf: Buffer, start: number, end: number): void {
+  private onMessage(upstream: UpstreamConnection, buf: Buffer, start: number, end: number): void {
     const { overlap, output, ports } = this.state;
-    const id = link.messageId;
-    link.messageId = '';
+    const id = upstream.messageId;
+    upstream.messageId = '';
     const isLate = this.heardIds.isLate(id, ports);
-    // The old link of an overlap repeats nothing, so its messages pass even if they have come out of order.
-    if (isLate && link !== overlap?.old) return;
-    if (overlap?.passes(link, id, buf.subarray(start, end)) ?? true) output.pass(buf, start, end);
+    // The old upstream connection of an overlap repeats nothing, so its messages pass even if they have come out of
+    // order.
+    if (isLate && upstream !== overlap?.old) return;
+    if (overlap?.passes(upstream, id, buf.subarray(start, end)) ?? true) output.pass(buf, start, end);
   }
 
   /** A request that is sent again gets all its confirmations again, and the program gets only those that it lacks. */
@@ -147,7 +155,7 @@ export class Receiver {
   }
 
   onLoss(): void {
-    this.heardIds.onLinkEnd(this.state.ports.now());
+    this.heardIds.onUpstreamEnd(this.state.ports.now());
     if (this.progress !== null) this.progress.heard = 0;
   }
 
@@ -155,9 +163,9 @@ export class Receiver {
   answerLocals(): void {
     const { queue } = this.state;
     for (let request = queue.first; request?.isLocal && !this.hasQuit; request = queue.first) {
-      const { link } = this.state;
+      const { upstream } = this.state;
       if (queue.sentCount === 0) {
-        if (link?.phase === 'open') this.sender.noteSent(link, request);
+        if (upstream?.phase === 'open') this.sender.noteSent(upstream, request);
         queue.markSent();
       }
       this.complete(request, request.answer!, 0, request.answer!.length);
@@ -165,7 +173,7 @@ export class Receiver {
   }
 
   private complete(request: Request, buf: Buffer, start: number, end: number): void {
-    const { queue, output, link, tracking } = this.state;
+    const { queue, output, upstream, tracking } = this.state;
     const { transaction, rewrite } = request;
     const isError = buf[start] === ERROR;
     let reply = request.answer;
@@ -182,7 +190,7 @@ export class Receiver {
     request.onReply?.(buf, start);
     if (!request.isHidden && reply !== null) output.pass(reply);
     else if (!request.isHidden) output.pass(buf, start, end);
-    if (link?.blocker === request) link.blocker = null;
+    if (upstream?.blocker === request) upstream.blocker = null;
     this.hasQuit = request.kind === 'quit';
     queue.shift();
   }
@@ -193,11 +201,11 @@ export class Receiver {
   }
 
   private noteReply(request: Request, buf: Buffer, start: number): void {
-    const { settings, confirmations, link } = this.state;
+    const { settings, confirmations, upstream } = this.state;
     const { kind, name } = request;
     if (name === 'greeting') return;
     if (name === 'session') {
-      if (!request.isLocal) link?.session.onReply(decode(buf, start));
+      if (!request.isLocal) upstream?.session.onReply(decode(buf, start));
     } else if (buf[start] === ERROR) return;
     else if (kind === 'watch') settings.watch = request.isLocal || settings.watch === 'lost' ? 'lost' : 'active';
     else if (kind === 'unwatch') settings.watch = 'none';
@@ -207,18 +215,18 @@ export class Receiver {
 
   /** Notes a request for which `isNoted` holds, and which a node has accepted. */
   private noteSetting(request: Request, reply: Value): void {
-    const { settings, tracking, upstream, link } = this.state;
+    const { settings, tracking, backend, upstream } = this.state;
     const { name } = request;
     const id = name === 'client|id' ? reply : name === 'hello' ? fieldOf(reply, 'id') : null;
-    if (typeof id === 'number') tracking.noteId(name, id, link);
+    if (typeof id === 'number') tracking.noteId(name, id, upstream);
     if (name === 'script|load') settings.noteScript(String(reply));
-    if (name === 'script|flush') upstream.scripts.clear();
+    if (name === 'script|flush') backend.scripts.clear();
     if (name === 'client|tracking' || name === 'reset') tracking.note(name === 'reset' ? null : request.words);
     if (request.kind !== 'setting' || name === 'client|tracking') return;
     settings.note(request);
     const { login } = settings;
     if (login === null || (name !== 'auth' && name !== 'hello')) return;
-    upstream.watch.offerLogin(login);
+    backend.health.offerLogin(login);
   }
 
   private noteQueued(request: Request, transaction: Transaction, isError: boolean): void {
@@ -253,7 +261,7 @@ export class Receiver {
   }
 }
 
-/** Returns true if the request changes what a later link must be given. */
+/** Returns true if the request changes what a later upstream connection must be given. */
 function isNoted({ kind, name }: Request): boolean {
   return kind === 'setting' || name === 'client|id' || name === 'script|load' || name === 'script|flush';
 }

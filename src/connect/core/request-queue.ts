@@ -1,4 +1,7 @@
-/** The requests of a circuit that have no reply yet, in their order. The first ones have been sent on the present link. */
+/**
+ * The requests of a circuit that have no reply yet, in their order. The first ones have been sent on the present
+ * upstream connection.
+ */
 import type { Request } from './request.ts';
 
 /** The memory of a request beside its own bytes. */
@@ -24,7 +27,7 @@ export class RequestQueue {
   private sent = 0;
   private readonly order: { turn: number };
 
-  /** @param order gives each request its turn (`watch/subscription-order.ts`) */
+  /** @param order gives each request its turn (`health/subscription-order.ts`) */
   constructor(order = { turn: 0 }) {
     this.order = order;
   }

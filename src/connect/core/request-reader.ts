@@ -122,7 +122,10 @@ export class RequestReader {
     if (readOnlyScripts?.has(script)) request.kind = 'read';
   }
 
-  /** Keeps a script for later links. The memory for scripts is shared, so a program without a login gets none of it. */
+  /**
+   * Keeps a script for later upstream connections. The memory for scripts is shared, so a program without a login gets
+   * none of it.
+   */
   private keepScript(request: Request, text: string): void {
     const keep = () => this.admission.isAdmitted && this.scripts.keep(text);
     if (this.admission.isAdmitted) keep();

@@ -2,8 +2,8 @@
 
 import { decode, encode, type Words, wordAt } from '../wire/values.ts';
 import type { Kind } from './command-kinds.ts';
-import type { Sending } from './link-session.ts';
 import type { StreamStarts } from './stream-starts.ts';
+import type { Sending } from './upstream-session.ts';
 
 export class Request {
   /** The name in lower case, with that of its subcommand if that matters, as in `client|id`. */
@@ -32,7 +32,7 @@ export class Request {
   starts: StreamStarts | null = null;
   /** The transaction that the request belongs to by its place in the stream. */
   placedIn: Transaction | null = null;
-  /** The number of links that were lost while the request had no reply. */
+  /** The number of upstream connections that were lost while the request had no reply. */
   losses = 0;
   /** How the request has last left, and its number in that session. */
   sending: Sending | null = null;
@@ -72,7 +72,9 @@ export class Request {
     return wordAt(this.buf, this.start, this.end, position);
   }
 
-  /** The request's transaction. If the node has refused the `MULTI`, the commands behind it run at once, and have none. */
+  /**
+   * The request's transaction. If the node has refused the `MULTI`, the commands behind it run at once, and have none.
+   */
   get transaction(): Transaction | null {
     return this.placedIn?.phase === 'refused' ? null : this.placedIn;
   }
@@ -87,16 +89,18 @@ export class Request {
 export class Transaction {
   /**
    * - `unconfirmed`: the `MULTI` has no reply yet.
-   * - `open`: a node has confirmed it, and every later link gets it again.
+   * - `open`: a node has confirmed it, and every later upstream connection gets it again.
    * - `refused`: a node has refused it.
-   * - `lost`: it can't be carried over to another link, so all its further commands fail.
+   * - `lost`: it can't be carried over to another upstream connection, so all its further commands fail.
    */
   phase: 'unconfirmed' | 'open' | 'refused' | 'lost' = 'unconfirmed';
   readonly multi: Request;
   /** Its `EXEC`, `DISCARD` or `RESET`, once that has arrived. */
   last: Request | null = null;
   hasWrites = false;
-  /** True if it changes the connection's settings, which its reply alone would not give to another link. */
+  /**
+   * True if it changes the connection's settings, which its reply alone would not give to another upstream connection.
+   */
   hasSettings = false;
   /** True if one of its commands was refused, so that its `EXEC` must fail at any node. */
   isDirty = false;

@@ -1,16 +1,17 @@
 /**
- * Asks a node what has become of the requests that a lost link has left unanswered (`DYNAMO RESOLVE`). The requests wait
- * at the head of their queue until a later link has the verdicts, or until the circuit gives up.
+ * Asks a node what has become of the requests that a lost upstream connection has left unanswered (`DYNAMO RESOLVE`).
+ * The requests wait at the head of their queue until a later upstream connection has the verdicts, or until the circuit
+ * gives up.
  */
 
 import { splitArray } from '../wire/framer.ts';
 import type { Ports } from '../wire/ports.ts';
 import { BULK, bytesOf, encode, LF, type Value } from '../wire/values.ts';
-import type { Link, Step } from './link.ts';
-import type { Sending } from './link-session.ts';
 import type { Request } from './request.ts';
 import { isRefusal } from './restore.ts';
 import { type Loss, mayHaveRun, type Verdict } from './unanswered.ts';
+import type { Step, UpstreamConnection } from './upstream-connection.ts';
+import type { Sending } from './upstream-session.ts';
 
 /** The nodes get this many ms to find a majority and a coordinator. */
 export const PATIENCE_MS = 8000;
@@ -64,23 +65,31 @@ export class Resolution {
   }
 
   /**
-   * Returns the steps that ask the node of a new link. If another node may do better, the link is closed instead.
+   * Returns the steps that ask the node of a new upstream connection. If another node may do better, the upstream
+   * connection is closed instead.
    * @param isOffered returns true if another node has sessions
    * @param decide gets the verdicts, or null if there will be none
    */
-  stepsFor(link: Link, isOffered: () => boolean, decide: (verdicts: Loss['verdicts']) => void): Step[] {
+  stepsFor(
+    upstream: UpstreamConnection,
+    isOffered: () => boolean,
+    decide: (verdicts: Loss['verdicts']) => void,
+  ): Step[] {
     const accepts = (reply: Value, bytes: Buffer) => {
       if (isRefusal(reply, 'TRYAGAIN') && !this.isOverdue) return false;
       decide(Array.isArray(reply) ? this.read(bytes) : null);
       return true;
     };
-    if (link.session.current.token !== null) return [{ bytes: this.command(), accepts }];
-    if (isOffered() && !this.isOverdue) link.close(new Error('the node has no sessions'));
+    if (upstream.session.current.token !== null) return [{ bytes: this.command(), accepts }];
+    if (isOffered() && !this.isOverdue) upstream.close(new Error('the node has no sessions'));
     else decide(null);
     return [];
   }
 
-  /** Returns the command. It must be made after the new link has its token, which tells its node when the age was read. */
+  /**
+   * Returns the command. It must be made after the new upstream connection has its token, which tells its node when the
+   * age was read.
+   */
   private command(): Buffer {
     const { ports, sending, first, answered, asked } = this;
     const ageMs = Math.ceil(Math.max(ports.now() - sending.at, ports.wall() - sending.wallAt)) + 1;

@@ -1,7 +1,7 @@
 /**
  * The scripts that the programs have sent. Many clients load a script once for each connection, and then rely on its
- * SHA1 for as long as that connection lasts. So a later link gets the script's text again, in the way in which the
- * program has sent it: by `SCRIPT LOAD`, or by `EVAL` in place of its first `EVALSHA`.
+ * SHA1 for as long as that connection lasts. So a later upstream connection gets the script's text again, in the way in
+ * which the program has sent it: by `SCRIPT LOAD`, or by `EVAL` in place of its first `EVALSHA`.
  */
 import { createHash } from 'node:crypto';
 
@@ -13,7 +13,7 @@ const MAX_USED = 4096;
 const SHA_LENGTH = 40;
 
 export class Scripts {
-  /** The SHA1 of each text. It is '' until a link has needed one, because most programs never move. */
+  /** The SHA1 of each text. It is '' until an upstream connection has needed one, because most programs never move. */
   private readonly shas = new Map<string, string>();
   private readonly texts = new Map<string, string>();
   /** The SHA1s that programs have called since their scripts were last spared. */

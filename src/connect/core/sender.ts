@@ -1,16 +1,19 @@
-/** Writes a circuit's requests to its link, and follows what they do to the state of that link. */
+/**
+ * Writes a circuit's requests to its upstream connection, and follows what they do to the state of that upstream
+ * connection.
+ */
 
 import { decode, encode, withFirstWords } from '../wire/values.ts';
 import { isLogin } from './admission.ts';
 import { EXEC_ABORT, LOST_WRITES, nullReply } from './answers.ts';
 import { type Kind, timeoutAt } from './command-kinds.ts';
-import type { Link } from './link.ts';
-import { OPEN_SESSION, type Sending } from './link-session.ts';
 import type { Move } from './move.ts';
 import { Request, type Transaction } from './request.ts';
 import { GREETING } from './restore.ts';
 import type { CircuitState } from './state.ts';
 import { StreamStarts } from './stream-starts.ts';
+import type { UpstreamConnection } from './upstream-connection.ts';
+import { OPEN_SESSION, type Sending } from './upstream-session.ts';
 
 const DISCARD = encode(['DISCARD']);
 const BEFORE_GREETING = new Set(['auth', 'hello', 'reset', 'quit']);
@@ -20,9 +23,9 @@ const LASTING = new Set(['dynamo|allkeys', 'client|capa', 'script|debug']);
 const NEEDS_NO_SESSION = new Set<Kind>(['read', 'setting', 'subscribe']);
 
 /** Notes that a command leaves which may change the user. The greeting and the session must then be repeated. */
-function onLogin(link: Link): void {
-  link.isGreeted = false;
-  link.session.onLogin();
+function onLogin(upstream: UpstreamConnection): void {
+  upstream.isGreeted = false;
+  upstream.session.onLogin();
 }
 
 export class Sender {
@@ -34,19 +37,21 @@ export class Sender {
     this.state = state;
   }
 
-  /** Sends what may be sent now, and returns true if that is anything. Neighbours within one chunk leave as one piece. */
-  send(link: Link, move: Move | null): boolean {
+  /**
+   * Sends what may be sent now, and returns true if that is anything. Neighbours within one chunk leave as one piece.
+   */
+  send(upstream: UpstreamConnection, move: Move | null): boolean {
     const { queue, ports } = this.state;
-    const { session } = link;
+    const { session } = upstream;
     const pieces: Buffer[] = [];
     let buf: Buffer | null = null;
     let from = 0;
     let to = 0;
     let sending = null as Sending | null;
-    while (queue.next !== undefined && this.maySend(link, queue.next, move)) {
-      this.prepare(link, queue.next);
+    while (queue.next !== undefined && this.maySend(upstream, queue.next, move)) {
+      this.prepare(upstream, queue.next);
       const request = queue.next;
-      const other = this.noteSent(link, request);
+      const other = this.noteSent(upstream, request);
       queue.markSent();
       if (request.isLocal) continue;
       if (sending?.session !== session.current)
@@ -64,19 +69,19 @@ export class Sender {
     }
     if (buf === null) return false;
     pieces.push(to - from === buf.length ? buf : buf.subarray(from, to));
-    link.socket.write(pieces);
+    upstream.socket.write(pieces);
     return true;
   }
 
-  private maySend(link: Link, request: Request, move: Move | null): boolean {
+  private maySend(upstream: UpstreamConnection, request: Request, move: Move | null): boolean {
     const { tracking, admission, queue, party, ports } = this.state;
-    if (link.blocker !== null || move?.holdsRequests || (tracking.isDue && tracking.mayResume)) return false;
+    if (upstream.blocker !== null || move?.holdsRequests || (tracking.isDue && tracking.mayResume)) return false;
     if (request.isLocal) return true;
     const { kind, name, turn } = request;
     const isWrite = kind === 'write' || kind === 'exec';
     if (isWrite && party.order.holds(this.state, turn, name === 'publish' || name === 'spublish')) return false;
     if (kind === 'blocking' && request.placedIn === null && party.gaps.holds(this.state, ports)) return false;
-    if (link.session.isOpening && !NEEDS_NO_SESSION.has(kind)) return false;
+    if (upstream.session.isOpening && !NEEDS_NO_SESSION.has(kind)) return false;
     if (!admission.isAdmitted || kind === 'setting') {
       const refusal = admission.refusalOf(request);
       // A login may be under way.
@@ -89,24 +94,25 @@ export class Sender {
   }
 
   /** Puts the core's own requests before this one: the greeting, that for a session, and those for `StreamStarts`. */
-  private prepare(link: Link, request: Request): void {
+  private prepare(upstream: UpstreamConnection, request: Request): void {
     const { queue, options, settings } = this.state;
     const isInTransaction = request.placedIn !== null && request !== request.placedIn.multi;
-    if (request.name === 'xread' && request.kind === 'blocking' && !isInTransaction) this.lookUpStarts(link, request);
-    if (request.isLocal || isInTransaction || link.isCaching || BEFORE_GREETING.has(request.name)) return;
+    if (request.name === 'xread' && request.kind === 'blocking' && !isInTransaction)
+      this.lookUpStarts(upstream, request);
+    if (request.isLocal || isInTransaction || upstream.isCaching || BEFORE_GREETING.has(request.name)) return;
     // In RESP2 a subscriber can neither open a session nor write.
     const isListener = settings.protocol === 2 && settings.subscribed > 0;
-    if (options.sessions && request.kind !== 'session' && !isListener && link.session.isDue(link.host.sessions))
+    if (options.sessions && request.kind !== 'session' && !isListener && upstream.session.isDue(upstream.host.sessions))
       queue.pushNext(Request.hidden('session', 'session', OPEN_SESSION));
-    if (link.isGreeted) return;
-    link.isGreeted = true;
-    if (link.host.maySayGoodbye) queue.pushNext(Request.hidden('greeting', 'setting', GREETING));
+    if (upstream.isGreeted) return;
+    upstream.isGreeted = true;
+    if (upstream.host.maySayGoodbye) queue.pushNext(Request.hidden('greeting', 'setting', GREETING));
   }
 
-  private lookUpStarts(link: Link, request: Request): void {
+  private lookUpStarts(upstream: UpstreamConnection, request: Request): void {
     if (request.starts !== null || request.isLocal) return;
     // `CLIENT CACHING` applies to the very next command, so no other may come between.
-    request.starts = new StreamStarts(request.words, !link.isCaching);
+    request.starts = new StreamStarts(request.words, !upstream.isCaching);
     for (const { words, onReply } of request.starts.lookups) {
       const lookup = Request.hidden('xrevrange', 'read', words);
       lookup.onReply = (buf, start) => onReply(decode(buf, start));
@@ -115,45 +121,48 @@ export class Sender {
   }
 
   /** Follows a request as it leaves, or as it is passed over. Returns the bytes to send in its place, or null. */
-  noteSent(link: Link, request: Request): Buffer | null {
+  noteSent(upstream: UpstreamConnection, request: Request): Buffer | null {
     const { confirmations, tracking, admission } = this.state;
     const { kind, name, transaction } = request;
     this.usesEval ||= name === 'eval' || name === 'eval_ro';
-    link.isSpoiled ||= !request.isPlain && LASTING.has(name);
-    if (transaction !== null) return this.noteInTransaction(link, request, transaction);
-    link.isCaching = name === 'client|caching';
-    if (kind === 'watch') link.watch = request.isLocal || link.watch === 'lost' ? 'lost' : 'active';
-    else if (kind === 'unwatch' || name === 'reset') link.watch = 'none';
+    upstream.isSpoiled ||= !request.isPlain && LASTING.has(name);
+    if (transaction !== null) return this.noteInTransaction(upstream, request, transaction);
+    upstream.isCaching = name === 'client|caching';
+    if (kind === 'watch') upstream.watch = request.isLocal || upstream.watch === 'lost' ? 'lost' : 'active';
+    else if (kind === 'unwatch' || name === 'reset') upstream.watch = 'none';
     if (request.isLocal) return null;
     if (kind === 'write') confirmations.noteWrite();
-    if (kind === 'read' || kind === 'write') return this.withScript(link, request);
-    if (kind === 'blocking') return this.noteBlocking(link, request);
+    if (kind === 'read' || kind === 'write') return this.withScript(upstream, request);
+    if (kind === 'blocking') return this.noteBlocking(upstream, request);
     if (kind === 'wait' && !confirmations.admitWait(request)) request.answerLocally(LOST_WRITES);
-    if (kind === 'session') link.session.begin(link.host.sessions);
-    if (name === 'reset' || isLogin(request)) onLogin(link);
+    if (kind === 'session') upstream.session.begin(upstream.host.sessions);
+    if (name === 'reset' || isLogin(request)) onLogin(upstream);
     if (name === 'reset') admission.onReset(request);
     return name === 'client|tracking' ? tracking.translate(request.words) : null;
   }
 
-  /** Returns the request with the text of its script in place of the SHA1, if the link may lack that script. */
-  withScript(link: Link, request: Request): Buffer | null {
-    if (link.loaded === null || !this.usesEval || !request.name.startsWith('evalsha')) return null;
+  /**
+   * Returns the request with the text of its script in place of the SHA1, if the upstream connection may lack that
+   * script.
+   */
+  withScript(upstream: UpstreamConnection, request: Request): Buffer | null {
+    if (upstream.loaded === null || !this.usesEval || !request.name.startsWith('evalsha')) return null;
     const sha = request.word(1);
-    const text = link.loaded.has(sha) ? undefined : this.state.upstream.scripts.textOf(sha);
+    const text = upstream.loaded.has(sha) ? undefined : this.state.backend.scripts.textOf(sha);
     if (text === undefined) return null;
     // A queued script is loaded only if its transaction runs.
-    if (request.transaction === null) link.loaded.add(sha);
+    if (request.transaction === null) upstream.loaded.add(sha);
     return withFirstWords(request.bytes, [request.name.replace('sha', ''), text]);
   }
 
-  private noteInTransaction(link: Link, request: Request, transaction: Transaction): Buffer | null {
+  private noteInTransaction(upstream: UpstreamConnection, request: Request, transaction: Transaction): Buffer | null {
     const { confirmations, settings } = this.state;
     transaction.hasSettings ||= request.kind === 'setting';
-    if (request.kind === 'setting') onLogin(link);
-    if (request !== transaction.last) return request.isLocal ? null : this.withScript(link, request);
-    const { watch } = link;
-    link.watch = 'none';
-    link.isCaching = false;
+    if (request.kind === 'setting') onLogin(upstream);
+    if (request !== transaction.last) return request.isLocal ? null : this.withScript(upstream, request);
+    const { watch } = upstream;
+    upstream.watch = 'none';
+    upstream.isCaching = false;
     if (request.kind === 'discard' || request.isLocal) return null;
     if (watch === 'lost' || transaction.isDirty) {
       request.answer = transaction.isDirty ? EXEC_ABORT : nullReply(settings.protocol);
@@ -163,11 +172,13 @@ export class Sender {
     return null;
   }
 
-  /** Returns the command with the time that it has left and the ids that it has begun with, if it has been sent before. */
-  private noteBlocking(link: Link, request: Request): Buffer | null {
+  /**
+   * Returns the command with the time that it has left and the ids that it has begun with, if it has been sent before.
+   */
+  private noteBlocking(upstream: UpstreamConnection, request: Request): Buffer | null {
     const { confirmations, ports } = this.state;
     const { name, sentAt } = request;
-    link.blocker = request;
+    upstream.blocker = request;
     if (name !== 'xread') {
       confirmations.noteWrite();
       this.state.party.gaps.poppers.add(this.state);

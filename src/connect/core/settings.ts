@@ -1,12 +1,12 @@
 /**
- * The state of a program's connection that a new link must be given. It changes only with a reply. So after a loss, this
- * state and the queue of unanswered requests say everything.
+ * The state of a program's connection that a new upstream connection must be given. It changes only with a reply. So
+ * after a loss, this state and the queue of unanswered requests say everything.
  */
 import type { Login } from '../wire/login.ts';
 import type { Words } from '../wire/values.ts';
 import type { Request, Transaction } from './request.ts';
 
-/** `lost` means that the link with the watched keys has ended, so the next `EXEC` must fail. */
+/** `lost` means that the upstream connection with the watched keys has ended, so the next `EXEC` must fail. */
 export type WatchState = 'none' | 'active' | 'lost';
 
 export const INVALIDATIONS = '__redis__:invalidate';
@@ -14,7 +14,7 @@ export const INVALIDATIONS = '__redis__:invalidate';
 const ENTRY_BYTES = 80;
 /** Nodes ignore unknown capabilities, so a program could otherwise make the settings grow without a limit. */
 const MAX_LINES = 32;
-/** A new link loads at most this many of the program's scripts again. */
+/** A new upstream connection loads at most this many of the program's scripts again. */
 const MAX_SCRIPTS = 256;
 
 export const bytesOfLine = (words: Words) => words.reduce((sum, word) => sum + word.length + ENTRY_BYTES, 0);
@@ -49,7 +49,9 @@ export class Settings {
     this.loginOfOptions = loginOfOptions;
   }
 
-  /** The login for a new link. One from the program's options follows them when the password is rotated. */
+  /**
+   * The login for a new upstream connection. One from the program's options follows them when the password is rotated.
+   */
   get login(): Login | null {
     return this.given === 'options' ? this.loginOfOptions() : this.given;
   }
@@ -65,8 +67,8 @@ export class Settings {
   }
 
   /**
-   * Takes over the settings of a circuit that has closed, and returns the commands that give them to the present link,
-   * each with its name. The settings count at once, so that they also outlast a second outage.
+   * Takes over the settings of a circuit that has closed, and returns the commands that give them to the present
+   * upstream connection, each with its name. The settings count at once, so that they also outlast a second outage.
    */
   adopt(old: Settings): [name: string, words: Words][] {
     const commands: [string, Words][] = [];

@@ -1,22 +1,22 @@
 /** What the parts of a circuit share. Each part declares what else it needs of the others. */
 
-import type { Choice, Party } from '../watch/choice.ts';
-import type { Popper } from '../watch/gap-notices.ts';
+import type { Choice, Party } from '../health/choice.ts';
+import type { Popper } from '../health/gap-notices.ts';
 import type { Ports } from '../wire/ports.ts';
 import type { Admission } from './admission.ts';
+import type { Backend } from './backend.ts';
 import type { Confirmations } from './confirmations.ts';
 import type { CircuitOptions, Front } from './front.ts';
 import type { Lifecycle } from './lifecycle.ts';
-import type { Link } from './link.ts';
 import type { Output } from './output.ts';
 import type { Overlap } from './overlap.ts';
 import type { RequestQueue } from './request-queue.ts';
 import type { Settings } from './settings.ts';
 import type { Tracking } from './tracking.ts';
-import type { Upstream } from './upstream.ts';
+import type { UpstreamConnection } from './upstream-connection.ts';
 
 export interface CircuitState extends Popper {
-  readonly upstream: Upstream;
+  readonly backend: Backend;
   readonly party: Party;
   readonly ports: Ports;
   readonly front: Front;
@@ -29,7 +29,7 @@ export interface CircuitState extends Popper {
   readonly tracking: Tracking;
   readonly admission: Admission;
   readonly confirmations: Confirmations;
-  link: Link | null;
+  upstream: UpstreamConnection | null;
   overlap: Overlap | null;
   /** Makes the circuit go on soon. */
   wake(): void;

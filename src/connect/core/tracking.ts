@@ -1,16 +1,16 @@
 /**
- * Carries `CLIENT TRACKING` over to a new link. Invalidations may be lost with a link, so the program is told that all of
- * its cache is invalid: at the loss, and again when the tracking has resumed.
+ * Carries `CLIENT TRACKING` over to a new upstream connection. Invalidations may be lost with an upstream connection,
+ * so the program is told that all of its cache is invalid: at the loss, and again when the tracking has resumed.
  *
- * The id in a `REDIRECT` holds only for one link. It therefore stands for the circuit that was told it, the *receiver*,
- * and a tracking circuit follows its receiver to the same node.
+ * The id in a `REDIRECT` holds only for one upstream connection. It therefore stands for the circuit that was told it,
+ * the *receiver*, and a tracking circuit follows its receiver to the same node.
  */
-import type { Host } from '../watch/host.ts';
+import type { Host } from '../health/host.ts';
 import { bytesOf, encode, type Words } from '../wire/values.ts';
-import type { Link, Step } from './link.ts';
 import type { Output } from './output.ts';
 import { step } from './restore.ts';
 import { bytesOfLine, INVALIDATIONS, type Settings } from './settings.ts';
+import type { Step, UpstreamConnection } from './upstream-connection.ts';
 
 /** The server's own words for a flush, in RESP3 and for a subscriber in RESP2. */
 const ALL_INVALID = bytesOf('>2\r\n$10\r\ninvalidate\r\n_\r\n');
@@ -20,7 +20,7 @@ const NO_RECEIVER =
 
 /** What the tracking needs of its circuit. */
 export interface Tracked {
-  readonly link: Link | null;
+  readonly upstream: UpstreamConnection | null;
   readonly isClosed: boolean;
   readonly settings: Settings;
   readonly output: Output;
@@ -40,7 +40,7 @@ function redirectAt(words: Words): number {
 }
 
 export class Tracking {
-  /** True if the present link has yet to get the tracking. */
+  /** True if the present upstream connection has yet to get the tracking. */
   isDue = false;
   /** The memory of `lines`, in bytes. */
   bytes = 0;
@@ -75,13 +75,13 @@ export class Tracking {
     return this.toldIds.size > 0;
   }
 
-  /** The host of the receiver's link, or undefined. */
+  /** The host of the receiver's upstream connection, or undefined. */
   get receiverHost(): Host | undefined {
-    return this.receiver?.circuit.link?.host;
+    return this.receiver?.circuit.upstream?.host;
   }
 
-  noteId(command: string, id: number, link: Link | null): void {
-    if (link !== null) link.id = id;
+  noteId(command: string, id: number, upstream: UpstreamConnection | null): void {
+    if (upstream !== null) upstream.id = id;
     this.toldIds.set(command, id);
     this.told.add(this);
   }
@@ -108,9 +108,9 @@ export class Tracking {
 
   /** Returns a `CLIENT TRACKING` with the id that its receiver has now. */
   translate(words: Words, receiver = this.receiverIn(words)): Buffer {
-    const [link, at] = [receiver?.circuit.link, redirectAt(words)];
-    const isHere = at >= 0 && link && link.host === this.circuit.link?.host && link.id !== null;
-    return encode(isHere ? words.with(at, String(link.id)) : words);
+    const [upstream, at] = [receiver?.circuit.upstream, redirectAt(words)];
+    const isHere = at >= 0 && upstream && upstream.host === this.circuit.upstream?.host && upstream.id !== null;
+    return encode(isHere ? words.with(at, String(upstream.id)) : words);
   }
 
   onLoss(): void {
@@ -152,16 +152,16 @@ export class Tracking {
     this.circuit.wake();
   }
 
-  /** True if the link can get the tracking, as soon as no request awaits its reply. */
+  /** True if the upstream connection can get the tracking, as soon as no request awaits its reply. */
   get mayResume(): boolean {
-    const { link, settings } = this.circuit;
+    const { upstream, settings } = this.circuit;
     const other = this.receiver?.circuit;
     const isReceiverReady =
-      !other || other.isClosed || (other.link?.phase === 'open' && other.link.host === link?.host);
-    return link?.phase === 'open' && settings.transaction === null && isReceiverReady;
+      !other || other.isClosed || (other.upstream?.phase === 'open' && other.upstream.host === upstream?.host);
+    return upstream?.phase === 'open' && settings.transaction === null && isReceiverReady;
   }
 
-  resume(link: Link): void {
+  resume(upstream: UpstreamConnection): void {
     const { receiver, circuit } = this;
     this.isDue = false;
     const lines = [...this.lines.values()];
@@ -174,10 +174,10 @@ export class Tracking {
     const steps: Step[] = [step(['CLIENT', 'TRACKING', 'OFF'])];
     for (const words of lines) steps.push({ bytes: this.translate(words, receiver) });
     if (this.caching !== null) steps.push(step(this.caching));
-    link.phase = 'restoring';
-    link.ask(steps, () => {
-      link.phase = 'open';
-      link.isCaching = this.caching !== null;
+    upstream.phase = 'restoring';
+    upstream.ask(steps, () => {
+      upstream.phase = 'open';
+      upstream.isCaching = this.caching !== null;
       this.invalidateCache();
     });
   }

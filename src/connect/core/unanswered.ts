@@ -1,12 +1,12 @@
 /**
- * Decides what becomes of the requests that had no reply when their link ended. A request is sent again only if that
- * can't run a write twice, and can't let a read see a write that came after it. A node's verdicts (`resolution.ts`) say
- * which requests have run. Without them every write may have.
+ * Decides what becomes of the requests that had no reply when their upstream connection ended. A request is sent again
+ * only if that can't run a write twice, and can't let a read see a write that came after it. A node's verdicts
+ * (`resolution.ts`) say which requests have run. Without them every write may have.
  */
 import { IN_DOUBT, LOST_MULTI, NO_REPLY, NOT_QUEUED, NOT_REPEATED, OK, QUEUED } from './answers.ts';
 import type { Request, Transaction } from './request.ts';
 
-/** A request is given up after this many lost links, because it may be the reason for which they end. */
+/** A request is given up after this many lost upstream connections, because it may be the reason for which they end. */
 const MAX_LOSSES = 5;
 
 /** The reply of a request that has run, or why it has none. `SKIPPED` has changed nothing, but must not run again. */
@@ -41,7 +41,9 @@ function isBarrier(request: Request, { isSettled, resends, verdicts }: Loss): bo
   return (mayHaveWritten(request) && !verdicts?.has(request)) || isGivenUp || !resends;
 }
 
-/** Returns the answer to a request that has changed nothing and is not repeated, or null if it is repeated all the same. */
+/**
+ * Returns the answer to a request that has changed nothing and is not repeated, or null if it is repeated all the same.
+ */
 function refusalOf(request: Request): Buffer | null {
   const { kind, transaction } = request;
   if (transaction !== null && kind === 'exec') return request.answer ?? LOST_MULTI;

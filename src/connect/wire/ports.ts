@@ -46,5 +46,5 @@ export interface Ports {
   /** Runs periodic work that keeps no process alive. Each run follows the reading of what has arrived. */
   every(ms: number, run: () => void): Timer;
   /** @param purpose the socket of a probe keeps no process alive */
-  dial(address: Address, handler: SocketHandler, purpose: 'link' | 'probe'): Socket;
+  dial(address: Address, handler: SocketHandler, purpose: 'upstream' | 'probe'): Socket;
 }

@@ -1,8 +1,8 @@
 /** A program whose connection is a circuit of the real client core (`connect/core`). It never reconnects by itself. */
-import { Circuit } from '../../connect/core/circuit.ts';
+import { Circuit } from '../../connect/circuit/circuit.ts';
+import type { Backend } from '../../connect/core/backend.ts';
 import type { CircuitOptions } from '../../connect/core/front.ts';
-import type { Upstream } from '../../connect/core/upstream.ts';
-import type { Party } from '../../connect/watch/choice.ts';
+import type { Party } from '../../connect/health/choice.ts';
 import type { Ports } from '../../connect/wire/ports.ts';
 import { encode } from '../../connect/wire/values.ts';
 import { ErrorReply, Push, type Resp, RespReader } from '../world/resp-reader.ts';
@@ -19,7 +19,7 @@ const OPTIONS: CircuitOptions = {
 
 /** What the programs of one process share. */
 export interface Process {
-  readonly upstream: Upstream;
+  readonly backend: Backend;
   readonly party: Party;
   readonly ports: Ports;
 }
@@ -27,13 +27,15 @@ export interface Process {
 export class Program {
   readonly circuit: Circuit;
   readonly messages: string[] = [];
+  /** How often the front was told that the circuit has closed. */
+  closes = 0;
   /** Called if the circuit closes for a reason. */
   onError = (error: Error): void => {
     throw error;
   };
   private readonly waiting: ((reply: Resp) => void)[] = [];
 
-  constructor({ upstream, party, ports }: Process, options: Partial<CircuitOptions> = {}) {
+  constructor({ backend, party, ports }: Process, options: Partial<CircuitOptions> = {}) {
     const reader = new RespReader();
     const onReplies = (bytes: Buffer) => {
       for (const reply of reader.read(bytes.toString('latin1'))) {
@@ -42,14 +44,21 @@ export class Program {
       }
     };
     const onClose = (error: Error | null) => {
+      this.closes++;
       if (error !== null) this.onError(error);
     };
-    this.circuit = new Circuit(upstream, party, ports, { onReplies, onClose }, { ...OPTIONS, ...options });
+    this.circuit = new Circuit(backend, party, ports, { onReplies, onClose }, { ...OPTIONS, ...options });
   }
 
   /** Sends a pipeline, whose words are separated by spaces. An error becomes its code. */
   send(...lines: string[]): Promise<Resp[]> {
-    this.circuit.write(Buffer.concat(lines.map((line) => encode(line.split(' ')))));
-    return Promise.all(lines.map(() => new Promise<Resp>((resolve) => this.waiting.push(resolve))));
+    return this.sendBytes(Buffer.concat(lines.map((line) => encode(line.split(' ')))), lines.length);
+  }
+
+  sendBytes(bytes: Buffer, replies: number): Promise<Resp[]> {
+    this.circuit.write(bytes);
+    return Promise.all(
+      Array.from({ length: replies }, () => new Promise<Resp>((resolve) => this.waiting.push(resolve))),
+    );
   }
 }

@@ -2,8 +2,8 @@
  * Programs on the real client core, whose every write can be counted. Most use a key for one request only, so a request
  * that has run twice, or has run although its program was told otherwise, shows in the final value.
  */
-import { Upstream } from '../../connect/core/upstream.ts';
-import { Party } from '../../connect/watch/choice.ts';
+import { Backend } from '../../connect/core/backend.ts';
+import { Party } from '../../connect/health/choice.ts';
 import { type Verdict, verdict } from '../checkers/verdict.ts';
 import { CLIENT_PORT, mix, type SimCluster } from '../cluster.ts';
 import { CircuitPorts } from '../world/circuit-ports.ts';
@@ -51,7 +51,7 @@ export class SessionWorkload {
     const addresses = cluster.machines.map(({ host }) => ({ host, port: CLIENT_PORT }));
     this.processes = Array.from({ length: processes }, (_, i) => {
       const ports = new CircuitPorts(cluster.network, cluster.time, `10.4.0.${i + 1}`, mix(seed, 50 + i));
-      return { ports, party: new Party(i % 2 === 0), upstream: new Upstream(addresses, ports, null) };
+      return { ports, party: new Party(i % 2 === 0), backend: new Backend(addresses, ports, null) };
     });
   }
 

@@ -26,10 +26,10 @@ export class SessionFaults {
   }
 
   /** Injects a fault, and then heals everything. */
-  async strike(fault: SessionFault, { ports, party, upstream }: SimProcess): Promise<void> {
+  async strike(fault: SessionFault, { ports, party, backend }: SimProcess): Promise<void> {
     const { cluster, random } = this;
     const { network } = cluster;
-    const { address } = party.host ?? upstream.watch.hosts[0];
+    const { address } = party.host ?? backend.health.hosts[0];
     const home = cluster.machines.find(({ host }) => host === address.host)!;
     const others = random.shuffled(cluster.members.filter((machine) => machine !== home));
     const hostsOf = (machines: readonly Machine[]) => machines.map(({ host }) => host);
@@ -57,7 +57,7 @@ export class SessionFaults {
       vanish: () => holdReplies().then(() => network.partition([home.host], [...hostsOf(others), ports.host])),
       reset: async () => {
         await holdReplies();
-        for (const link of ports.links) link.destroy();
+        for (const upstream of ports.upstreams) upstream.destroy();
         network.unclog(home.host, ports.host);
       },
       // The home gets the requests only when every node that has fenced their session has restarted.

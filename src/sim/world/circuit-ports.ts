@@ -1,4 +1,6 @@
-/** The ports of the client core (`connect/wire/ports`) on the simulated network, for one program on a host of its own. */
+/**
+ * The ports of the client core (`connect/wire/ports`) on the simulated network, for one program on a host of its own.
+ */
 import type { Address, Ports, Socket, SocketHandler, Timer } from '../../connect/wire/ports.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
 import type { Connection } from '../../ports/transport.ts';
@@ -12,8 +14,8 @@ const CONNECT_MS = 2000;
 export class CircuitPorts implements Ports {
   readonly time: PausableTime;
   readonly host: string;
-  /** The links that are open, as opposed to the probes. */
-  readonly links = new Set<Connection>();
+  /** The upstream connections that are open, as opposed to the probes. */
+  readonly upstreams = new Set<Connection>();
   private readonly lots: SeededRandom;
   private readonly transport: SimTransport;
 
@@ -52,20 +54,20 @@ export class CircuitPorts implements Ports {
     return this.time.every(ms, run);
   }
 
-  dial(address: Address, handler: SocketHandler, purpose: 'link' | 'probe'): Socket {
+  dial(address: Address, handler: SocketHandler, purpose: 'upstream' | 'probe'): Socket {
     let connection: Connection | null = null;
     let [isClosed, isPaused] = [false, false];
     const close = (error: Error | null = null) => {
       if (isClosed) return;
       isClosed = true;
-      if (connection !== null) this.links.delete(connection);
+      if (connection !== null) this.upstreams.delete(connection);
       connection?.destroy();
       this.soon(() => handler.onClose(error));
     };
     const onConnected = (made: Connection) => {
       if (isClosed) return made.destroy();
       connection = made;
-      if (purpose === 'link') this.links.add(made);
+      if (purpose === 'upstream') this.upstreams.add(made);
       if (isPaused) made.pause();
       made.handler = {
         onData: (buf, start, end) => handler.onData(Buffer.from(buf.subarray(start, end))),

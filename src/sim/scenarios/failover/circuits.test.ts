@@ -1,12 +1,15 @@
 // @isolation simulated
-/** The client core on a simulated cluster: what its programs see while nodes stop and die, and while links break. */
+/**
+ * The client core on a simulated cluster: what its programs see while nodes stop and die, and while upstream
+ * connections break.
+ */
 import assert from 'node:assert/strict';
+import { Backend } from '../../../connect/core/backend.ts';
 import { GapError } from '../../../connect/core/lifecycle.ts';
-import { Upstream } from '../../../connect/core/upstream.ts';
-import { Party } from '../../../connect/watch/choice.ts';
-import { MAX_DIALS } from '../../../connect/watch/dials.ts';
-import { CLOSE_MS } from '../../../connect/watch/gap-notices.ts';
-import { MAX_HOLD_MS } from '../../../connect/watch/subscription-order.ts';
+import { Party } from '../../../connect/health/choice.ts';
+import { MAX_DIALS } from '../../../connect/health/dials.ts';
+import { CLOSE_MS } from '../../../connect/health/gap-notices.ts';
+import { MAX_HOLD_MS } from '../../../connect/health/subscription-order.ts';
 import { Program } from '../../clients/program.ts';
 import { CLIENT_PORT, type Machine, SimCluster } from '../../cluster.ts';
 import { bulkSeeds, laterTest, longTest, test, tiers } from '../../effort.ts';
@@ -15,7 +18,7 @@ import type { Resp } from '../../world/resp-reader.ts';
 
 class Stage extends SimCluster {
   readonly ports: CircuitPorts;
-  readonly upstream: Upstream;
+  readonly backend: Backend;
   readonly party: Party;
   /** For each counter, the reply to its only increment. */
   readonly writes = new Map<string, Resp>();
@@ -37,7 +40,7 @@ class Stage extends SimCluster {
     this.ports = new CircuitPorts(this.network, this.time, '10.4.0.1', seed);
     this.party = new Party(movesTogether);
     const addresses = this.machines.map(({ host }) => ({ host, port: CLIENT_PORT }));
-    this.upstream = new Upstream(addresses, this.ports, null);
+    this.backend = new Backend(addresses, this.ports, null);
   }
 
   get node(): Machine {
@@ -95,7 +98,9 @@ class Stage extends SimCluster {
     });
   }
 
-  /** Ends the programs, checks that each write has run as often as its reply says, and returns the items that are left. */
+  /**
+   * Ends the programs, checks that each write has run as often as its reply says, and returns the items that are left.
+   */
   async finish(): Promise<string[]> {
     this.isOver = true;
     await Promise.all(this.loops);
@@ -130,7 +135,8 @@ async function rideThroughStop(seed: number, movesTogether: boolean, waitsForRet
     await s.stop(lead);
     if (waitsForReturn) {
       await s.restart(lead);
-      const isBack = ({ circuit: { link } }: Program) => link?.phase === 'open' && link.host.address.host === lead.host;
+      const isBack = ({ circuit: { upstream } }: Program) =>
+        upstream?.phase === 'open' && upstream.host.address.host === lead.host;
       const following = movesTogether ? s.programs : s.programs.slice(1, 5);
       await s.time.waitFor('the return to the lead', () => following.every(isBack), 60_000, 5);
       assert.equal(isBack(listener), movesTogether);
@@ -153,7 +159,7 @@ for (const movesTogether of [true, false])
   );
 
 laterTest(
-  'no write runs twice and no reply is wrong while links break, and nodes die, freeze and are cut off',
+  'no write runs twice and no reply is wrong while sockets break, and nodes die, freeze and are cut off',
   async () => {
     for (const seed of bulkSeeds(0, 40)) {
       const s = new Stage(seed, seed % 2 === 0);
@@ -161,7 +167,7 @@ laterTest(
       const faults = [
         async () => {
           for (let i = 0; i < 30; i++, await time.sleep(20 * ports.random()))
-            for (const link of ports.links) if (ports.random() < 0.3) link.destroy();
+            for (const upstream of ports.upstreams) if (ports.random() < 0.3) upstream.destroy();
         },
         async (node: Machine) => {
           s.kill(node);
@@ -257,7 +263,7 @@ for (const [name, check] of Object.entries({
     pop();
     await duringStop(s, async (n) => {
       await publisher.send(`PUBLISH news ${n}`);
-      // The item arrives while the subscriber has two links.
+      // The item arrives while the subscriber has two upstream connections.
       if (listener.circuit.overlap?.old && pushed.length === 0) await publisher.send(`RPUSH list ${pushed.push('1')}`);
       sent.push(String(n));
     });
@@ -279,11 +285,11 @@ for (const [name, check] of Object.entries({
     await Promise.all(all.map((program) => program.send('HELLO 3', 'SUBSCRIBE news')));
     let [sent, most] = [0, 0];
     const counting = s.ports.every(1, () => {
-      most = Math.max(most, all.filter(({ circuit }) => circuit.link?.phase === 'dialing').length);
+      most = Math.max(most, all.filter(({ circuit }) => circuit.upstream?.phase === 'dialing').length);
     });
     await duringStop(s, (n) => (n % 10 > 0 ? Promise.resolve() : publisher.send(`PUBLISH news ${sent++}`)));
     counting.cancel();
-    assert.ok(most <= MAX_DIALS, `${most} links have dialed at once`);
+    assert.ok(most <= MAX_DIALS, `${most} sockets have dialed at once`);
     assert.deepEqual(new Set(all.map(({ messages }) => messages.length)), new Set([sent]));
   },
 }))
@@ -333,7 +339,9 @@ longTest(
       for (const worker of workers) work(worker);
       const sent: string[] = [];
       const hasMoved = () =>
-        workers.every(({ circuit }) => circuit.link?.host.address.host === lead.host && circuit.link.phase === 'open');
+        workers.every(
+          ({ circuit }) => circuit.upstream?.host.address.host === lead.host && circuit.upstream.phase === 'open',
+        );
       while (!hasMoved())
         await publisher.send(`PUBLISH news ${sent[sent.push(String(sent.length)) - 1]}`).then(() => s.time.sleep(20));
       await s.time.sleep(100);
@@ -416,7 +424,7 @@ for (const fault of ['kill', 'stop'] as const)
         new Program({
           ports: s.ports,
           party: new Party(true),
-          upstream: new Upstream([{ host: machine.host, port: CLIENT_PORT }], s.ports, null),
+          backend: new Backend([{ host: machine.host, port: CLIENT_PORT }], s.ports, null),
         });
       const publisher = at(origin);
       await publisher.send('PING');
@@ -426,7 +434,7 @@ for (const fault of ['kill', 'stop'] as const)
       while (listener.messages.length === 0) await s.time.sleep(10);
       s.network.cut(s.ports.host, origin.host);
       void s[fault](home);
-      while (listener.circuit.link?.phase !== 'open' || s.node !== next) await s.time.sleep(10);
+      while (listener.circuit.upstream?.phase !== 'open' || s.node !== next) await s.time.sleep(10);
       s.network.healAll();
       await s.time.sleep(2000);
       assert.deepEqual(listener.messages, ['once']);
@@ -481,24 +489,24 @@ for (const used of [1, 2, 3])
       const lead = s.machines.find(({ server }) => server!.preferredNode!.id === server!.nodeId)!;
       const ports = new CircuitPorts(s.network, s.time, '10.4.0.1', 1);
       const addresses = s.machines.map(({ host }) => ({ host, port: CLIENT_PORT }));
-      const upstream = new Upstream(addresses, ports, null);
+      const backend = new Backend(addresses, ports, null);
       const programs: Program[] = [];
       // Each program can reach only the hosts of the earlier programs and one more, and is sent to that one.
       for (const { host } of s.machines) s.network.cut(ports.host, host);
       for (const { host } of s.machines.filter((machine) => machine !== lead).slice(0, used + 1)) {
         s.network.heal(ports.host, host);
         const party = new Party(false);
-        party.host = upstream.watch.hosts.find(({ address }) => address.host === host)!;
-        for (let ms = 0; programs.length > 0 && !upstream.watch.findings.good.includes(party.host); ms += 100) {
+        party.host = backend.health.hosts.find(({ address }) => address.host === host)!;
+        for (let ms = 0; programs.length > 0 && !backend.health.findings.good.includes(party.host); ms += 100) {
           assert.ok(ms < 60_000, `${host} is not probed`);
           await s.time.sleep(100);
         }
         if (programs.length === used) break;
-        programs.push(new Program({ ports, party, upstream }, { patienceMs: 60_000 }));
+        programs.push(new Program({ ports, party, backend }, { patienceMs: 60_000 }));
         await programs.at(-1)!.send('PING');
       }
       s.network.healAll();
       await s.time.sleep(20_000);
-      for (const { circuit } of programs) assert.equal(circuit.link?.host.address.host, lead.host);
+      for (const { circuit } of programs) assert.equal(circuit.upstream?.host.address.host, lead.host);
     });
   });

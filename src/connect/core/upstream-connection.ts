@@ -1,23 +1,25 @@
-/** A *link* is one socket of a circuit to a node, with the state that ends together with that socket. */
+/**
+ * An *upstream connection* is one socket of a circuit to a node, with the state that ends together with that socket.
+ */
 
-import type { Host } from '../watch/host.ts';
+import type { Host } from '../health/host.ts';
 import { Framer, Parts } from '../wire/framer.ts';
 import type { Ports, Socket, SocketHandler, Timer } from '../wire/ports.ts';
 import { decode, NodeError, type Value } from '../wire/values.ts';
-import { LinkSession } from './link-session.ts';
 import type { Request } from './request.ts';
 import type { WatchState } from './settings.ts';
+import { UpstreamSession } from './upstream-session.ts';
 
-/** After this side has closed, the link ends when it has read nothing for this many ms. */
+/** After this side has closed, the upstream connection ends when it has read nothing for this many ms. */
 const LINGER_MS = 1500;
 
-/** A link that has been open for this many ms has worked, even if it had no request. */
+/** An upstream connection that has been open for this many ms has worked, even if it had no request. */
 const SETTLED_IN_MS = 100;
 
-/** The error of a link that the watch has given up. */
+/** The error of an upstream connection that the health checker has given up. */
 export class SilenceError extends Error {}
 
-/** A socket whose handler can be replaced, so that it can serve one link after another. */
+/** A socket whose handler can be replaced, so that it can serve one upstream connection after another. */
 export interface Channel {
   readonly socket: Socket;
   handler: SocketHandler;
@@ -29,31 +31,32 @@ function dialChannel(host: Host, ports: Ports, handler: SocketHandler): Channel 
     onData: (chunk: Buffer) => channel.handler.onData(chunk),
     onClose: (error: Error | null) => channel.handler.onClose(error),
   };
-  const channel: Channel = { socket: ports.dial(host.address, passOn, 'link'), handler };
+  const channel: Channel = { socket: ports.dial(host.address, passOn, 'upstream'), handler };
   return channel;
 }
 
-/** A hidden command that prepares a link. */
+/** A hidden command that prepares an upstream connection. */
 export interface Step {
   readonly bytes: Buffer;
-  /** Looks at the reply. An error ends the link, unless this returns true. */
+  /** Looks at the reply. An error ends the upstream connection, unless this returns true. */
   readonly accepts?: (reply: Value, bytes: Buffer) => boolean;
 }
 
-export interface LinkListener {
-  onLinkOpen(link: Link): void;
-  onLinkData(link: Link, chunk: Buffer): void;
-  onLinkClose(link: Link): void;
+export interface UpstreamListener {
+  onUpstreamOpen(upstream: UpstreamConnection): void;
+  onUpstreamData(upstream: UpstreamConnection, chunk: Buffer): void;
+  onUpstreamClose(upstream: UpstreamConnection): void;
 }
 
-export class Link {
+export class UpstreamConnection {
   /**
    * - `dialing`: the socket has not opened.
-   * - `restoring`: the link gets the program's settings.
-   * - `overlapping`: it has them, and waits until the subscriber's old link has closed.
+   * - `restoring`: the upstream connection gets the program's settings.
+   * - `overlapping`: it has them, and waits until the subscriber's old upstream connection has closed.
    * - `open`: it takes requests.
    * - `ending`: this side has closed, and the last replies may still come.
-   * - `leaving`: its circuit has a new link, and this one only delivers messages until that has taken over.
+   * - `leaving`: its circuit has a new upstream connection, and this one only delivers messages until that has taken
+   *   over.
    * - `closed`: nothing further is read.
    */
   phase: 'dialing' | 'restoring' | 'overlapping' | 'open' | 'ending' | 'leaving' | 'closed' = 'dialing';
@@ -63,18 +66,24 @@ export class Link {
   readonly parts = new Parts();
   /** The first byte of the reply in `parts`, or 0 between two replies. */
   firstByte = 0;
-  /** When the link first took requests, or -1. */
+  /** When the upstream connection first took requests, or -1. */
   openedAt = -1;
   /** True if it has received anything since the last review, and the time of the last review that has found so. */
   hasHeard = false;
   heardAt: number;
   /** True if the socket has served another program before. */
   readonly isReused: boolean;
-  /** True if the link finds out for all circuits whether its host accepts connections again (`watch/dials.ts`). */
+  /**
+   * True if the upstream connection finds out for all circuits whether its host accepts connections again
+   * (`health/dials.ts`).
+   */
   readonly isTrial: boolean;
   /** True if the node has answered any command. */
   hasAnswered = false;
-  /** True if the node has said that no command without a reply has run, by a goodbye or by refusing the link. */
+  /**
+   * True if the node has said that no command without a reply has run, by a goodbye or by refusing the upstream
+   * connection.
+   */
   isSettled = false;
   error: Error | null = null;
   /** The node's id for this connection, or null if it is unknown. */
@@ -91,14 +100,17 @@ export class Link {
   isCaching = false;
   /** The blocking command that has no reply. The node would run nothing behind it, so nothing is sent. */
   blocker: Request | null = null;
-  /** The SHA1s whose text this link has sent. It is null for a circuit's first link, where the program loads them. */
+  /**
+   * The SHA1s whose text this upstream connection has sent. It is null for a circuit's first upstream connection, where
+   * the program loads them.
+   */
   loaded: Set<string> | null = null;
-  readonly session = new LinkSession();
-  /** True if the link has told the nodes that its subscriber is moving. */
+  readonly session = new UpstreamSession();
+  /** True if the upstream connection has told the nodes that its subscriber is moving. */
   isMarked = false;
-  /** True if the link has been written to since its process last read its sockets after a stall. */
+  /** True if the upstream connection has been written to since its process last read its sockets after a stall. */
   hasWrittenBlind = false;
-  /** True while the link counts as one of its host's dials. */
+  /** True while the upstream connection counts as one of its host's dials. */
   private isDialing: boolean;
   private isPaused = false;
   private reads = 0;
@@ -110,30 +122,30 @@ export class Link {
   private readonly ports: Ports;
 
   /** @param idle an open socket to the host, or null for a new one */
-  constructor(host: Host, ports: Ports, listener: LinkListener, idle: Channel | null) {
+  constructor(host: Host, ports: Ports, listener: UpstreamListener, idle: Channel | null) {
     this.host = host;
     this.ports = ports;
     this.heardAt = ports.now();
     this.isReused = idle !== null;
     this.isDialing = idle === null;
     this.isTrial = this.isDialing && host.dials.isFailing;
-    host.links++;
+    host.upstreams++;
     if (this.isDialing) host.dials.begin();
     const handler = {
       onOpen: () => {
         if (this.phase === 'closed') return;
         this.phase = 'restoring';
         if (!this.isTrial) this.endDial();
-        listener.onLinkOpen(this);
+        listener.onUpstreamOpen(this);
       },
       onData: (chunk: Buffer) => {
         this.hasHeard = host.hasHeard = true;
         this.reads++;
-        if (this.phase !== 'closed') listener.onLinkData(this, chunk);
+        if (this.phase !== 'closed') listener.onUpstreamData(this, chunk);
       },
       onClose: (error: Error | null) => {
         this.close(error, true);
-        listener.onLinkClose(this);
+        listener.onUpstreamClose(this);
       },
     };
     this.channel = idle === null ? dialChannel(host, ports, handler) : Object.assign(idle, { handler });
@@ -154,7 +166,7 @@ export class Link {
     if (!this.isReused) this.host.dials.onSuccess();
   }
 
-  /** True if the link has taken requests, and its node has not turned it away. */
+  /** True if the upstream connection has taken requests, and its node has not turned it away. */
   get hasWorked(): boolean {
     return (
       this.openedAt >= 0 && (this.hasAnswered || (!this.isSettled && this.ports.now() - this.openedAt > SETTLED_IN_MS))
@@ -166,11 +178,11 @@ export class Link {
     return this.phase === 'open' && !this.isSettled && !this.isSpoiled && this.firstByte === 0;
   }
 
-  /** Ends the link without closing its socket, which it returns. The listener is not told. */
+  /** Ends the upstream connection without closing its socket, which it returns. The listener is not told. */
   release(): Channel {
     this.setPaused(false);
     this.phase = 'closed';
-    this.host.links--;
+    this.host.upstreams--;
     return this.channel;
   }
 
@@ -217,8 +229,8 @@ export class Link {
   }
 
   /**
-   * Closes the link at once. Its listener is told later.
-   * @param isFailure false if the circuit merely has no further use for the link
+   * Closes the upstream connection at once. Its listener is told later.
+   * @param isFailure false if the circuit merely has no further use for the upstream connection
    */
   close(error: Error | null = null, isFailure = error !== null): void {
     if (this.phase === 'closed') return;
@@ -226,7 +238,7 @@ export class Link {
     if (isFailure && !this.hasAnswered && !this.hasWorked && !this.isReused) this.host.dials.onFailure(error);
     this.phase = 'closed';
     this.error = error;
-    this.host.links--;
+    this.host.upstreams--;
     this.timer?.cancel();
     this.socket.destroy();
   }

@@ -1,28 +1,34 @@
-/** Leads a circuit from `waiting` to `open`: chooses a host, waits for its turn there, and gives the new link its state. */
+/**
+ * Leads a circuit from `waiting` to `open`: chooses a host, waits for its turn there, and gives the new upstream
+ * connection its state.
+ */
 
-import type { Host } from '../watch/host.ts';
-import type { Findings } from '../watch/watch.ts';
+import type { MoveReason } from '../core/front.ts';
+import type { End } from '../core/lifecycle.ts';
+import type { Request } from '../core/request.ts';
+import { isRefusal, restore, step, unmark } from '../core/restore.ts';
+import type { Sender } from '../core/sender.ts';
+import type { CircuitState } from '../core/state.ts';
+import { type Step, UpstreamConnection, type UpstreamListener } from '../core/upstream-connection.ts';
+import type { Findings } from '../health/health-checker.ts';
+import type { Host } from '../health/host.ts';
 import type { Timer } from '../wire/ports.ts';
 import { NodeError } from '../wire/values.ts';
-import type { MoveReason } from './front.ts';
-import type { End } from './lifecycle.ts';
-import { Link, type LinkListener, type Step } from './link.ts';
-import type { Request } from './request.ts';
-import { isRefusal, restore, step, unmark } from './restore.ts';
-import type { Sender } from './sender.ts';
-import type { CircuitState } from './state.ts';
 
 /** The longest wait while the probes have not found enough, in ms. */
 const CHOOSE_MS = 20;
-/** The pause after all hosts have refused this circuit alone is a share of its time without a link, within these ms. */
+/**
+ * The pause after all hosts have refused this circuit alone is a share of its time without an upstream connection,
+ * within these ms.
+ */
 const PAUSE = { share: 1 / 8, leastMs: 100, mostMs: 1000 };
 
-interface Parts extends CircuitState, LinkListener {
+interface Parts extends CircuitState, UpstreamListener {
   readonly sender: Sender;
-  readonly mover: { regulate(): void; beginOverlap(link: Link): void };
+  readonly mover: { regulate(): void; beginOverlap(upstream: UpstreamConnection): void };
   readonly losses: {
     readonly reason: MoveReason | null;
-    resolve(link: Link, then: () => void): void;
+    resolve(upstream: UpstreamConnection, then: () => void): void;
     giveUpIfOverdue(): void;
     onGap(error: Error): void;
   };
@@ -30,7 +36,7 @@ interface Parts extends CircuitState, LinkListener {
   advance(): void;
 }
 
-/** What a circuit without a link waits for. */
+/** What a circuit without an upstream connection waits for. */
 type Wait = { readonly on: 'probes' | 'pause'; readonly timer: Timer } | { readonly on: 'turn'; readonly host: Host };
 
 export class Dialer {
@@ -41,12 +47,12 @@ export class Dialer {
     this.circuit = circuit;
   }
 
-  /** The host of the circuit's link, or the one at which it waits for its turn. */
+  /** The host of the circuit's upstream connection, or the one at which it waits for its turn. */
   get host(): Host | undefined {
-    return this.circuit.link?.host ?? (this.wait?.on === 'turn' ? this.wait.host : undefined);
+    return this.circuit.upstream?.host ?? (this.wait?.on === 'turn' ? this.wait.host : undefined);
   }
 
-  /** True if the circuit lacks an open link because no node accepts one. */
+  /** True if the circuit lacks an open upstream connection because no node accepts one. */
   get isInOutage(): boolean {
     const { life, choice } = this.circuit;
     if (life.phase !== 'waiting' && life.phase !== 'connecting') return false;
@@ -55,7 +61,7 @@ export class Dialer {
 
   dial(): void {
     const { circuit } = this;
-    const { life, choice, tracking, ports, upstream } = circuit;
+    const { life, choice, tracking, ports, backend } = circuit;
     if (life.phase !== 'waiting') return;
     const host = choice.choose(tracking.receiverHost);
     // A circuit that stays with its host keeps its place in the queue.
@@ -64,14 +70,14 @@ export class Dialer {
       this.wait = { on: 'probes', timer: ports.after(CHOOSE_MS, () => this.dial()) };
       return;
     }
-    const idle = upstream.pool?.take(host) ?? null;
+    const idle = backend.pool?.take(host) ?? null;
     if (idle === null && !host.dials.admits(this, !!circuit.overlap?.old && circuit.queue.isEmpty)) {
       this.wait = { on: 'turn', host };
       return;
     }
     this.stopWaiting();
     life.moveTo('connecting');
-    circuit.link = new Link(host, ports, circuit, idle);
+    circuit.upstream = new UpstreamConnection(host, ports, circuit, idle);
   }
 
   stopWaiting(): void {
@@ -103,7 +109,10 @@ export class Dialer {
     this.circuit.advance();
   }
 
-  /** Tries the next host after a link has ended or a dial has failed, or ends the circuit if nothing is left to try. */
+  /**
+   * Tries the next host after an upstream connection has ended or a dial has failed, or ends the circuit if nothing is
+   * left to try.
+   */
   retry(failed: Host, error: Error | null): void {
     const { circuit } = this;
     const { choice, options, ports, life, losses, closer } = circuit;
@@ -121,56 +130,59 @@ export class Dialer {
     }
   }
 
-  /** Gives a link whose socket has opened the state of the program's connection. */
-  prepare(link: Link): void {
-    const { settings, tracking, life, upstream, sender, options, losses, overlap } = this.circuit;
-    if (life.hasBeenOpen) link.loaded = new Set();
+  /** Gives an upstream connection whose socket has opened the state of the program's connection. */
+  prepare(upstream: UpstreamConnection): void {
+    const { settings, tracking, life, backend, sender, options, losses, overlap } = this.circuit;
+    if (life.hasBeenOpen) upstream.loaded = new Set();
     const restoration = {
       settings,
-      scripts: upstream.scripts,
-      bytesOf: (request: Request) => sender.withScript(link, request) ?? request.bytes,
+      scripts: backend.scripts,
+      bytesOf: (request: Request) => sender.withScript(upstream, request) ?? request.bytes,
       overlaps: !!overlap?.old,
       needsId: tracking.hasToldId,
       onDenied: (error: Error) => losses.onGap(error),
-      // A circuit's first link opens its session behind the program's own login.
+      // A circuit's first upstream connection opens its session behind the program's own login.
       opensSession: options.sessions && life.hasBeenOpen,
-      resolve: (then: () => void) => losses.resolve(link, then),
+      resolve: (then: () => void) => losses.resolve(upstream, then),
     };
-    link.ask(this.firstSteps(link), () => restore(link, restoration, () => this.onRestored(link)));
+    upstream.ask(this.firstSteps(upstream), () => restore(upstream, restoration, () => this.onRestored(upstream)));
   }
 
-  /** Returns the hidden commands that a link needs before any login. */
-  private firstSteps(link: Link): Step[] {
+  /** Returns the hidden commands that an upstream connection needs before any login. */
+  private firstSteps(upstream: UpstreamConnection): Step[] {
     const { options, admission } = this.circuit;
-    const steps = options.showsCertificate && !link.isReused ? [step(['RESET'])] : [];
+    const steps = options.showsCertificate && !upstream.isReused ? [step(['RESET'])] : [];
     // Only a reply shows that a host which has failed accepts connections again.
-    if (link.isTrial) steps.push(step(['PING'], () => true));
+    if (upstream.isTrial) steps.push(step(['PING'], () => true));
     return steps.concat(admission.steps());
   }
 
-  private onRestored(link: Link): void {
+  private onRestored(upstream: UpstreamConnection): void {
     const { circuit } = this;
     const { login } = circuit.settings;
-    if (link !== circuit.link) return;
-    if (login !== null) circuit.upstream.watch.offerLogin(login);
-    if (circuit.overlap?.old) circuit.mover.beginOverlap(link);
-    else this.open(link);
+    if (upstream !== circuit.upstream) return;
+    if (login !== null) circuit.backend.health.offerLogin(login);
+    if (circuit.overlap?.old) circuit.mover.beginOverlap(upstream);
+    else this.open(upstream);
   }
 
-  /** Lets a restored link take requests. Any older link of its subscriber must have closed. */
-  open(link: Link): void {
+  /**
+   * Lets a restored upstream connection take requests. Any older upstream connection of its subscriber must have
+   * closed.
+   */
+  open(upstream: UpstreamConnection): void {
     const { circuit } = this;
     const { life, ports, losses } = circuit;
-    unmark(link, () => {
+    unmark(upstream, () => {
       const { reason } = losses;
       life.moveTo('open');
-      link.phase = 'open';
-      link.watch = circuit.settings.watch;
-      link.openedAt = ports.now();
+      upstream.phase = 'open';
+      upstream.watch = circuit.settings.watch;
+      upstream.openedAt = ports.now();
       circuit.mover.regulate();
       circuit.tracking.wakeSenders();
       ports.soon(() => {
-        if (link === circuit.link) circuit.front.onLink?.(link.host.address, reason);
+        if (upstream === circuit.upstream) circuit.front.onUpstream?.(upstream.host.address, reason);
       });
     });
   }

@@ -1,6 +1,7 @@
 /**
- * A link's side of its *session*, in which the circuit and the node both count the requests. After a loss, another node
- * can tell what has become of each (`resolution.ts`). A session belongs to one login, and to what its node covered then.
+ * An upstream connection's side of its *session*, in which the circuit and the node both count the requests. After a
+ * loss, another node can tell what has become of each (`resolution.ts`). A session belongs to one login, and to what
+ * its node covered then.
  */
 import type { Value } from '../wire/values.ts';
 
@@ -15,14 +16,16 @@ export interface Sending {
   readonly wallAt: number;
 }
 
-export class LinkSession {
+export class UpstreamSession {
   /** The session that the next request belongs to. */
   current: Sending['session'] = { token: null };
   /** The number of requests that have been sent in it. */
   count = 0;
   /** True until the node has answered the request for a session. A write must wait, or nobody could ask for it. */
   isOpening = false;
-  /** What the node offered when it was last asked. It is null if that was not known, and undefined before a new login. */
+  /**
+   * What the node offered when it was last asked. It is null if that was not known, and undefined before a new login.
+   */
   private offered: number | null | undefined;
 
   /** Returns true if a session should be asked for before the next request. */

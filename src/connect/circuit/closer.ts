@@ -1,22 +1,24 @@
-/** Ends a circuit, in whichever phase it is. Every write that may have run gets its `INDOUBT` before the front is told. */
+/**
+ * Ends a circuit, in whichever phase it is. Every write that may have run gets its `INDOUBT` before the front is told.
+ */
 
-import type { Host } from '../watch/host.ts';
-import type { Watcher } from '../watch/watch.ts';
-import { ENDS, type End } from './lifecycle.ts';
-import type { Link } from './link.ts';
-import type { Receiver } from './receiver.ts';
-import type { RequestReader } from './request-reader.ts';
-import type { CircuitState } from './state.ts';
-import { answerAtClose, loseTransaction } from './unanswered.ts';
+import { ENDS, type End } from '../core/lifecycle.ts';
+import type { Receiver } from '../core/receiver.ts';
+import type { RequestReader } from '../core/request-reader.ts';
+import type { CircuitState } from '../core/state.ts';
+import { answerAtClose, loseTransaction } from '../core/unanswered.ts';
+import type { UpstreamConnection } from '../core/upstream-connection.ts';
+import type { HealthObserver } from '../health/health-checker.ts';
+import type { Host } from '../health/host.ts';
 
-interface Parts extends CircuitState, Watcher {
+interface Parts extends CircuitState, HealthObserver {
   readonly reader: RequestReader;
   readonly receiver: Receiver;
   readonly dialer: { stopWaiting(): void };
   readonly mover: { stop(): void };
   readonly losses: {
     readonly lostHost: Host | null;
-    lose(link: Link, reason: null, hasGap: false): void;
+    lose(upstream: UpstreamConnection, reason: null, hasGap: false): void;
     decide(verdicts: null): void;
   };
 }
@@ -31,10 +33,10 @@ export class Closer {
   /** @param cause the error that a node or a socket has given */
   close(end: End, cause: Error | null = null): void {
     const { circuit } = this;
-    const { life, link, party, losses } = circuit;
+    const { life, upstream, party, losses } = circuit;
     if (life.hasEnded) return;
     const gapAt = end === 'gap' ? losses.lostHost : null;
-    if (link !== null && ENDS[end].sparesLink && life.phase === 'open') this.spare(link);
+    if (upstream !== null && ENDS[end].sparesUpstream && life.phase === 'open') this.spare(upstream);
     life.moveTo(gapAt === null ? 'closing' : 'withholding');
     life.error = cause ?? ENDS[end].error?.() ?? null;
     this.leaveNodes();
@@ -52,26 +54,29 @@ export class Closer {
     this.circuit.wake();
   }
 
-  /** Puts the link into the pool, unless a reply or an invalidation may still come that is meant for this program. */
-  private spare(link: Link): void {
-    const { upstream, queue, tracking, settings } = this.circuit;
-    if (upstream.pool === null || queue.sentCount > 0 || tracking.isReceiver || !link.isReusable) return;
-    upstream.pool.add(link.host, link.release(), settings);
+  /**
+   * Puts the upstream connection into the pool, unless a reply or an invalidation may still come that is meant for this
+   * program.
+   */
+  private spare(upstream: UpstreamConnection): void {
+    const { backend, queue, tracking, settings } = this.circuit;
+    if (backend.pool === null || queue.sentCount > 0 || tracking.isReceiver || !upstream.isReusable) return;
+    backend.pool.add(upstream.host, upstream.release(), settings);
   }
 
   private leaveNodes(): void {
     const { circuit } = this;
-    const { link, losses } = circuit;
-    link?.close();
+    const { upstream, losses } = circuit;
+    upstream?.close();
     circuit.overlap?.old?.close();
     circuit.overlap = null;
     circuit.dialer.stopWaiting();
     circuit.mover.stop();
-    if (link !== null && link.openedAt >= 0) losses.lose(link, null, false);
+    if (upstream !== null && upstream.openedAt >= 0) losses.lose(upstream, null, false);
     losses.decide(null);
-    circuit.link = null;
+    circuit.upstream = null;
     circuit.tracking.onClose();
-    circuit.upstream.watch.leave(circuit);
+    circuit.backend.health.leave(circuit);
   }
 
   private answerRest(): void {

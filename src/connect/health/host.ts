@@ -1,4 +1,4 @@
-/** What the watch knows of one of its hosts, and the life of that host's probes. */
+/** What the health checker knows of one of its hosts, and the life of that host's probes. */
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports } from '../wire/ports.ts';
 import { Dials } from './dials.ts';
@@ -10,7 +10,7 @@ const DEAD_PROBE_MS = 3000;
 /** A replaced probe gets this many ms for its answer after a new probe has had one. */
 const LAST_CHANCE_MS = 1000;
 
-/** What a host needs of the watch. */
+/** What a host needs of the health checker. */
 export interface HostListener {
   readonly login: Login | null;
   onLoginRefused(): void;
@@ -33,20 +33,20 @@ export class Host implements Known, ProbeListener {
   isServing = false;
   silentMs = 0;
   unfitMs = 0;
-  /** The number of links to this host. */
-  links = 0;
+  /** The number of upstream connections to this host. */
+  upstreams = 0;
   readonly dials: Dials;
-  /** True if one of those links has received anything since the last tick. */
+  /** True if one of those upstream connections has received anything since the last tick. */
   hasHeard = false;
   /** True until the present probe has had its first outcome. */
   isPending = false;
-  /** True from the unexplained end of a link until the probe's next outcome. The host may have died. */
+  /** True from the unexplained end of an upstream connection until the probe's next outcome. The host may have died. */
   isInQuestion = false;
   /** When a probe of this host has last ended in a failure. */
   failedAt = Number.NEGATIVE_INFINITY;
   /**
-   * A link to this host is dead if it has received nothing since this time. An old probe has then stayed silent while a
-   * new one had answers, as happens when a NAT or a firewall has lost its table.
+   * An upstream connection to this host is dead if it has received nothing since this time. An old probe has then
+   * stayed silent while a new one had answers, as happens when a NAT or a firewall has lost its table.
    */
   socketsLostAt = Number.NEGATIVE_INFINITY;
   private probe: Probe | null = null;
@@ -54,13 +54,13 @@ export class Host implements Known, ProbeListener {
   private owedMs = 0;
   private overdue: Overdue | null = null;
   private readonly ports: Ports;
-  private readonly watch: HostListener;
+  private readonly health: HostListener;
 
-  constructor(address: Address, ports: Ports, watch: HostListener) {
+  constructor(address: Address, ports: Ports, health: HostListener) {
     this.address = address;
     this.dials = new Dials(ports);
     this.ports = ports;
-    this.watch = watch;
+    this.health = health;
   }
 
   get isProbed(): boolean {
@@ -83,11 +83,11 @@ export class Host implements Known, ProbeListener {
   }
 
   get login(): Login | null {
-    return this.watch.login;
+    return this.health.login;
   }
 
   onLoginRefused(): void {
-    this.watch.onLoginRefused();
+    this.health.onLoginRefused();
   }
 
   startProbe(): void {
@@ -96,7 +96,7 @@ export class Host implements Known, ProbeListener {
     this.owedMs = 0;
   }
 
-  /** Stops watching the host. */
+  /** Stops checking the host. */
   stopProbe(): void {
     this.endOverdue();
     this.endProbe();
@@ -119,7 +119,7 @@ export class Host implements Known, ProbeListener {
     this.isPending = this.isInQuestion = false;
     this.silentMs = this.owedMs = 0;
     if (report?.isFit !== false) this.unfitMs = 0;
-    this.watch.review();
+    this.health.review();
   }
 
   onProbeClose(probe: Probe): void {
@@ -128,7 +128,7 @@ export class Host implements Known, ProbeListener {
     if (probe.reads > 0) this.silentMs = 0;
     this.failedAt = this.ports.now();
     this.endProbe();
-    this.watch.review();
+    this.health.review();
   }
 
   /** Counts the time that has passed, and sends the next request if the last one has its answer. */

@@ -1,14 +1,15 @@
 /**
  * Drops the requests that have waited through an outage, once their program has closed. Many libraries close a
- * connection at their timeout, and repeat the command on a new one. If the old copy were sent too, the command would run
- * twice, and an old `SET` could overwrite a later one.
+ * connection at their timeout, and repeat the command on a new one. If the old copy were sent too, the command would
+ * run twice, and an old `SET` could overwrite a later one.
  *
  * A program that writes and closes at once does not wait for a reply, and is served while the nodes are well.
  */
-import type { Host } from '../watch/host.ts';
-import { SILENT_MS } from '../watch/verdicts.ts';
-import { ABANDONED } from './answers.ts';
-import type { CircuitState } from './state.ts';
+
+import { ABANDONED } from '../core/answers.ts';
+import type { CircuitState } from '../core/state.ts';
+import type { Host } from '../health/host.ts';
+import { SILENT_MS } from '../health/verdicts.ts';
 
 /** A program that closes within this many ms of its request has not waited for the reply. */
 const HASTY_MS = 50;
@@ -36,12 +37,14 @@ export class Abandonment {
 
   /** Follows each attempt to send. */
   afterSending(hasSent: boolean): void {
-    const { queue, link, ports } = this.circuit;
-    if (queue.next === undefined || link?.blocker) this.heldSince = null;
+    const { queue, upstream, ports } = this.circuit;
+    if (queue.next === undefined || upstream?.blocker) this.heldSince = null;
     else if (hasSent || this.heldSince === null) this.heldSince = ports.now();
   }
 
-  /** Notes that the program has closed its side. If it has waited for long, its node is not well, whatever the cause. */
+  /**
+   * Notes that the program has closed its side. If it has waited for long, its node is not well, whatever the cause.
+   */
   onHangUp(): void {
     this.patienceMs = this.heldSince === null ? 0 : this.circuit.ports.now() - this.heldSince;
     if (this.patienceMs >= SILENT_MS) this.noteOutage();

@@ -1,15 +1,18 @@
-/** Handles the end of a circuit's link: the fate of its requests, and of the state that no other link can have. */
+/**
+ * Handles the end of a circuit's upstream connection: the fate of its requests, and of the state that no other upstream
+ * connection can have.
+ */
 
-import type { Host } from '../watch/host.ts';
-import type { MoveReason } from './front.ts';
-import type { End } from './lifecycle.ts';
-import { type Link, SilenceError } from './link.ts';
-import type { Move } from './move.ts';
-import type { Receiver } from './receiver.ts';
-import type { Request } from './request.ts';
-import { Resolution } from './resolution.ts';
-import type { CircuitState } from './state.ts';
-import { type Loss, loseTransaction, settle } from './unanswered.ts';
+import type { MoveReason } from '../core/front.ts';
+import type { End } from '../core/lifecycle.ts';
+import type { Move } from '../core/move.ts';
+import type { Receiver } from '../core/receiver.ts';
+import type { Request } from '../core/request.ts';
+import { Resolution } from '../core/resolution.ts';
+import type { CircuitState } from '../core/state.ts';
+import { type Loss, loseTransaction, settle } from '../core/unanswered.ts';
+import { SilenceError, type UpstreamConnection } from '../core/upstream-connection.ts';
+import type { Host } from '../health/host.ts';
 
 interface Parts extends CircuitState {
   readonly receiver: Receiver;
@@ -19,7 +22,7 @@ interface Parts extends CircuitState {
   readonly closer: { close(end: End, error?: Error | null): void };
 }
 
-/** The requests of a lost link that wait for a node's verdicts. */
+/** The requests of a lost upstream connection that wait for a node's verdicts. */
 interface Undecided {
   readonly resolution: Resolution;
   /** True for a subscriber that is closed after a gap, but first learns what has become of its writes. */
@@ -27,7 +30,7 @@ interface Undecided {
 }
 
 export class Losses {
-  /** When the last open link has ended, at which host, and why. */
+  /** When the last open upstream connection has ended, at which host, and why. */
   lostAt = Number.NEGATIVE_INFINITY;
   lostHost: Host | null = null;
   reason: MoveReason | null = null;
@@ -42,19 +45,19 @@ export class Losses {
     return this.undecided !== null;
   }
 
-  /** Handles the close of the circuit's own link, and goes on to the next one. */
-  onClose(link: Link): void {
+  /** Handles the close of the circuit's own upstream connection, and goes on to the next one. */
+  onClose(upstream: UpstreamConnection): void {
     const { circuit } = this;
     const { choice, life, mover, closer } = circuit;
-    const { error, host } = link;
-    const isUnblocked = life.hasHungUp && link.blocker !== null;
+    const { error, host } = upstream;
+    const isUnblocked = life.hasHungUp && upstream.blocker !== null;
     const reason =
-      mover.move?.reason ?? (error instanceof SilenceError ? 'gone' : link.isSettled ? 'stopping' : 'broken');
+      mover.move?.reason ?? (error instanceof SilenceError ? 'gone' : upstream.isSettled ? 'stopping' : 'broken');
     if (mover.move === null) host.question();
-    if (link.hasWorked) choice.startOver();
+    if (upstream.hasWorked) choice.startOver();
     else choice.noteFailure(host);
     circuit.overlap?.startOver();
-    if (link.openedAt >= 0) this.lose(link, reason, true);
+    if (upstream.openedAt >= 0) this.lose(upstream, reason, true);
     else this.detach();
     if (circuit.output.isTorn) closer.close('torn');
     else if (isUnblocked) closer.close('unblocked');
@@ -63,21 +66,21 @@ export class Losses {
 
   private detach(): void {
     const { circuit } = this;
-    circuit.link = null;
+    circuit.upstream = null;
     circuit.mover.stop();
     if (!circuit.life.hasEnded) circuit.life.moveTo('waiting');
   }
 
-  /** Leaves an open link, and decides its requests unless a node must be asked about them. */
-  lose(link: Link, reason: MoveReason | null, hasGap: boolean): void {
+  /** Leaves an open upstream connection, and decides its requests unless a node must be asked about them. */
+  lose(upstream: UpstreamConnection, reason: MoveReason | null, hasGap: boolean): void {
     const { circuit } = this;
     const { queue, settings, ports, life, receiver, options } = circuit;
     const { hasEnded } = life;
     this.detach();
-    [this.reason, this.lostAt, this.lostHost] = [reason, ports.now(), link.host];
+    [this.reason, this.lostAt, this.lostHost] = [reason, ports.now(), upstream.host];
     const sent = queue.rewind();
-    if (sent.length > 0 && !link.isSettled) circuit.abandonment.noteOutage();
-    const resolution = link.isSettled || hasEnded || circuit.output.isTorn ? null : Resolution.of(sent, ports);
+    if (sent.length > 0 && !upstream.isSettled) circuit.abandonment.noteOutage();
+    const resolution = upstream.isSettled || hasEnded || circuit.output.isTorn ? null : Resolution.of(sent, ports);
     if (settings.watch === 'active') settings.watch = 'lost';
     circuit.confirmations.onLoss();
     receiver.onLoss();
@@ -86,17 +89,17 @@ export class Losses {
     if (!hasEnded || !(life.hasHungUp || receiver.hasQuit)) circuit.tracking.onLoss();
     const isGap = hasGap && settings.isListening && !hasEnded;
     const closesAfterwards = isGap && resolution !== null && options.afterGap === 'close';
-    if (resolution === null) this.answer(sent, null, link.isSettled);
+    if (resolution === null) this.answer(sent, null, upstream.isSettled);
     else this.undecided = { resolution, closesAfterwards };
     if (isGap && !closesAfterwards) this.onGap(null);
   }
 
-  /** Asks the node of a new link for the verdicts that are due, and then calls back. */
-  resolve(link: Link, then: () => void): void {
-    const { watch } = this.circuit.upstream;
-    const isOffered = () => watch.findings.good.some((host) => host !== link.host && host.sessions);
-    const steps = this.undecided?.resolution.stepsFor(link, isOffered, (verdicts) => this.decide(verdicts));
-    if (link.phase !== 'closed') link.ask(steps ?? [], then);
+  /** Asks the node of a new upstream connection for the verdicts that are due, and then calls back. */
+  resolve(upstream: UpstreamConnection, then: () => void): void {
+    const { health } = this.circuit.backend;
+    const isOffered = () => health.findings.good.some((host) => host !== upstream.host && host.sessions);
+    const steps = this.undecided?.resolution.stepsFor(upstream, isOffered, (verdicts) => this.decide(verdicts));
+    if (upstream.phase !== 'closed') upstream.ask(steps ?? [], then);
   }
 
   giveUpIfOverdue(): void {
@@ -112,7 +115,7 @@ export class Losses {
     if (undecided.closesAfterwards) this.onGap(null);
   }
 
-  /** Answers those requests of a lost link that are not sent again. */
+  /** Answers those requests of a lost upstream connection that are not sent again. */
   private answer(sent: readonly Request[], verdicts: Loss['verdicts'], isSettled: boolean): void {
     const { queue, settings, options, ports, front, output, receiver } = this.circuit;
     const { doubts, cut } = settle(sent, { verdicts, isSettled, resends: options.resends });
@@ -124,9 +127,9 @@ export class Losses {
 
   /** Handles the loss of messages, or with an error the loss of a subscription or of the tracking. */
   onGap(error: Error | null): void {
-    const { options, closer, ports, front, link, settings } = this.circuit;
+    const { options, closer, ports, front, upstream, settings } = this.circuit;
     if (options.afterGap === 'close') closer.close(error === null ? 'gap' : 'refused', error);
     else if (error !== null) ports.soon(() => front.onWarning?.(error));
-    else if (options.afterGap === 'forget' && link === null) settings.forgetSubscriptions();
+    else if (options.afterGap === 'forget' && upstream === null) settings.forgetSubscriptions();
   }
 }

@@ -1,14 +1,14 @@
 /** What all circuits to one cluster share. */
 
-import { Watch } from '../watch/watch.ts';
+import { HealthChecker } from '../health/health-checker.ts';
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports } from '../wire/ports.ts';
 import type { IdlePool } from './idle-pool.ts';
 import { Scripts } from './scripts.ts';
 import type { Tracking } from './tracking.ts';
 
-export class Upstream {
-  readonly watch: Watch;
+export class Backend {
+  readonly health: HealthChecker;
   readonly scripts = new Scripts();
   /** The circuits whose programs have been told their ids. */
   readonly toldIds = new Set<Tracking>();
@@ -18,6 +18,6 @@ export class Upstream {
   /** @param login the login of the probes. Without one they borrow that of a circuit. */
   constructor(addresses: readonly Address[], ports: Ports, login: Login | null, pool: IdlePool | null = null) {
     this.pool = pool;
-    this.watch = new Watch(addresses, ports, login);
+    this.health = new HealthChecker(addresses, ports, login);
   }
 }

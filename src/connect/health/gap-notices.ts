@@ -1,14 +1,14 @@
 /**
  * Chooses the moment at which a party's subscribers are closed after a gap in their messages. Some programs, such as
  * Celery, then give up all their connections without reading them. An item that a blocking pop delivered at that moment
- * would be lost. So the pops that have lost their node first get their verdicts, the program gets time to read them, and
- * the next pop of each of those circuits waits until the program has had time to close it. That time begins when the
- * pop arrives, because a busy program may look at its subscriber only then.
+ * would be lost. So the pops that have lost their node first get their verdicts, the program gets time to read them,
+ * and the next pop of each of those circuits waits until the program has had time to close it. That time begins when
+ * the pop arrives, because a busy program may look at its subscriber only then.
  */
 import type { Ports, Timer } from '../wire/ports.ts';
 import type { Host } from './host.ts';
 
-/** A circuit that loses its link within this many ms of a subscriber has met the same failure. */
+/** A circuit that loses its upstream connection within this many ms of a subscriber has met the same failure. */
 const SAME_FAILURE_MS = 500;
 /** The program gets this many ms to read its items, and then this many to close its connections. */
 const READ_MS = 100;
@@ -16,11 +16,11 @@ export const CLOSE_MS = 1000;
 
 /** A circuit that has sent a blocking pop. */
 export interface Popper {
-  /** When it has last lost a link. */
+  /** When it has last lost an upstream connection. */
   readonly lostAt: number;
   /** True while it waits for verdicts. */
   readonly isResolving: boolean;
-  readonly link: { readonly host: Host } | null;
+  readonly upstream: { readonly host: Host } | null;
   wake(): void;
 }
 
@@ -33,7 +33,9 @@ export class GapNotices {
   private noticedAt = Number.NEGATIVE_INFINITY;
   private readonly failed = new Set<Host>();
   private readonly due: (() => void)[] = [];
-  /** The circuits that have sent no pop since a notice, each with the timer of its pause, or null before its next pop. */
+  /**
+   * The circuits that have sent no pop since a notice, each with the timer of its pause, or null before its next pop.
+   */
   private readonly pauses = new WeakMap<Popper, Timer | null>();
 
   /** Calls `notice` when the program may learn of a gap at this host. */
@@ -72,8 +74,8 @@ export class GapNotices {
   private look(ports: Ports, wasSettled: boolean): void {
     const { poppers, due, failed } = this;
     const now = ports.now();
-    const mayFail = ({ link, lostAt }: Popper) =>
-      link !== null && failed.has(link.host) && lostAt < this.firstAt && now < this.lastAt + SAME_FAILURE_MS;
+    const mayFail = ({ upstream, lostAt }: Popper) =>
+      upstream !== null && failed.has(upstream.host) && lostAt < this.firstAt && now < this.lastAt + SAME_FAILURE_MS;
     const isSettled = ![...poppers].some(
       (popper) => (popper.isResolving && this.hasMetFailure(popper)) || mayFail(popper),
     );

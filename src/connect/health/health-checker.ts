@@ -1,9 +1,9 @@
 /**
- * The *watch* observes a cluster for all circuits that have the same hosts, login and TLS settings.
+ * The *health checker* observes a cluster for all circuits that have the same hosts, login and TLS settings.
  *
  * While all is well, it probes only the hosts in use and the lead, which is normally one socket. A late or bad report
- * raises an *alarm*. The watch then probes further hosts as witnesses, until all has been well for `CALM_MS`. A host
- * without a probe is judged by what the other nodes say of it.
+ * raises an *alarm*. The health checker then probes further hosts as witnesses, until all has been well for
+ * `CALM_MS`. A host without a probe is judged by what the other nodes say of it.
  */
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports, Timer } from '../wire/ports.ts';
@@ -15,7 +15,7 @@ const PROBE_MS = 200;
 /** A host gets a new probe this many ms after the last one has failed. */
 const REPROBE_MS = 500;
 const CALM_MS = 2000;
-/** This process has stalled if the watch has not run for this many ms. A stopping node gives a longer notice. */
+/** This process has stalled if the health checker has not run for this many ms. A stopping node gives a longer notice. */
 const STALL_MS = 3 * PROBE_MS;
 /** During an alarm this many hosts are probed, or else those in use, a witness, and one that may be the preferred. */
 const ALARM_PROBES = 3;
@@ -23,17 +23,17 @@ const ALARM_PROBES = 3;
 /** The findings of one moment. */
 export interface Findings {
   readonly preferred: Host | undefined;
-  /** The hosts to which new links may go. */
+  /** The hosts to which new upstream connections may go. */
   readonly good: readonly Host[];
   verdictOn(host: Host, silenceMs: number): Verdict;
 }
 
-export interface Watcher {
+export interface HealthObserver {
   /** Called whenever a verdict may have changed. */
   review(findings: Findings): void;
 }
 
-export class Watch implements HostListener {
+export class HealthChecker implements HostListener {
   /** The hosts in a random order, which spreads programs over the nodes. */
   readonly hosts: readonly Host[];
   /** The login of the probes. */
@@ -49,7 +49,7 @@ export class Watch implements HostListener {
   /** When this process last read its sockets after a stall, and the calls that wait for the next time. */
   private caughtUpAt = 0;
   private afterCatchUp: (() => void)[] = [];
-  private readonly watchers = new Set<Watcher>();
+  private readonly observers = new Set<HealthObserver>();
   private readonly ports: Ports;
 
   constructor(addresses: readonly Address[], ports: Ports, login: Login | null) {
@@ -59,21 +59,21 @@ export class Watch implements HostListener {
     this.login = login;
   }
 
-  /** True while the watch has a watcher. Without one it has no probe and no timer. */
+  /** True while the checker has an observer. Without one it has no probe and no timer. */
   get isOn(): boolean {
     return this.timer !== null;
   }
 
-  join(watcher: Watcher): void {
-    this.watchers.add(watcher);
+  join(observer: HealthObserver): void {
+    this.observers.add(observer);
     if (this.isOn) return;
     this.tickedAt = this.ports.now();
     this.timer = this.ports.every(PROBE_MS, () => this.tick());
     this.alarm();
   }
 
-  leave(watcher: Watcher): void {
-    if (!this.watchers.delete(watcher) || this.watchers.size > 0) return;
+  leave(observer: HealthObserver): void {
+    if (!this.observers.delete(observer) || this.observers.size > 0) return;
     this.timer!.cancel();
     this.timer = null;
     this.alarmedUntil = Number.NEGATIVE_INFINITY;
@@ -146,7 +146,7 @@ export class Watch implements HostListener {
     if (this.neededHosts().some((host) => this.isSuspect(host))) this.alarm();
     this.arrangeProbes();
     const { findings } = this;
-    for (const watcher of this.watchers) watcher.review(findings);
+    for (const observer of this.observers) observer.review(findings);
   }
 
   private isSuspect({ isServing, silentMs, report, id }: Host): boolean {
@@ -166,7 +166,7 @@ export class Watch implements HostListener {
   private neededHosts(): Host[] {
     const { hosts } = this;
     const id = preferredId(hosts);
-    const used = hosts.filter((host) => host.links > 0);
+    const used = hosts.filter((host) => host.upstreams > 0);
     const preferred = id === '' ? undefined : [...used, ...hosts].find((host) => host.id === id);
     if (preferred !== undefined && !used.includes(preferred)) used.push(preferred);
     return used.length > 0 ? used : [hosts.find((host) => isGood(hosts, host)) ?? hosts[0]];
@@ -182,7 +182,7 @@ export class Watch implements HostListener {
     const unknown = isFound ? [] : byLastFailure.filter((host) => host.id === '');
     const usable = hosts.filter((host) => host.isProbed && (host.isPending || isGood(hosts, host)));
     const witness = usable.filter((host) => !needed.includes(host) && host.id !== '').slice(0, 1);
-    const kept = needed.filter((host) => host.links > 0 || (host.id !== '' && host.id === id));
+    const kept = needed.filter((host) => host.upstreams > 0 || (host.id !== '' && host.id === id));
     const ranked = new Set([...kept, ...witness, ...unknown, ...usable, ...byLastFailure]);
     const others = unknown.length > 0 ? witness.length + 1 : 1;
     return [...ranked].slice(0, Math.max(ALARM_PROBES, kept.length + others));

@@ -1,6 +1,6 @@
 /**
- * A *probe* is a socket of its own that asks a node `DYNAMO PROBE` again and again. The programs' links therefore need no
- * timeouts, and may block for any time.
+ * A *probe* is a socket of its own that asks a node `DYNAMO PROBE` again and again. The programs' upstream connections
+ * therefore need no timeouts, and may block for any time.
  *
  * A server that refuses that command, such as a plain Redis, gets `PING`. The probe then shows only whether it answers.
  */
@@ -20,7 +20,9 @@ const LACKS_COMMAND = /^ERR unknown/i;
 /** A probe that lacks the right to `DYNAMO PROBE` tries its login and that command again after this many `PING`s. */
 export const PINGS_UNTIL_RETRY = 15;
 
-/** The node has refused the probe's password, or its user may not run `DYNAMO PROBE`, or the server lacks that command. */
+/**
+ * The node has refused the probe's password, or its user may not run `DYNAMO PROBE`, or the server lacks that command.
+ */
 export type Refusal = 'password' | 'rights' | 'command';
 
 export interface ProbeListener {

@@ -1,6 +1,6 @@
 /**
- * Decides from the probes' findings which hosts are good to use, and what a link to a host should do. These
- * functions only read.
+ * Decides from the probes' findings which hosts are good to use, and what an upstream connection to a host should do.
+ * These functions only read.
  *
  * Silence alone does not tell a frozen node from a busy one, but its peers know. A *witness* is another node that has
  * just answered and reaches a majority of its cluster. A node without a majority may itself be the one that is cut off.
@@ -45,8 +45,8 @@ export const SILENT_MS = 400;
 const UNFIT_MS = 2000;
 
 /**
- * - `well`: the link may stay.
- * - `stopping`: the node has announced its stop, and will close the link.
+ * - `well`: the upstream connection may stay.
+ * - `stopping`: the node has announced its stop, and will close the upstream connection.
  * - `unwell`: the node answers, but is cut off from its cluster or can't write.
  * - `gone`: no reply is to be expected.
  */
@@ -72,7 +72,7 @@ export function isStopping(hosts: readonly Known[], host: Known): boolean {
   return host.report === null ? isListed(hosts, host, 'stopping') : host.report.stopping.includes(host.id);
 }
 
-/** Returns true if new links may go to the host. */
+/** Returns true if new upstream connections may go to the host. */
 export function isGood(hosts: readonly Known[], host: Known): boolean {
   return answers(host) && host.report?.isFit !== false && !isCutOff(hosts, host) && !isStopping(hosts, host);
 }

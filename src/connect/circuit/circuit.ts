@@ -1,38 +1,39 @@
 /**
- * A *circuit* is a program's connection to a cluster. It outlives its sockets, the *links*, so that the program sees one
- * Redis that does not go away (docs/internals/CLIENT.md). It takes and gives only bytes of RESP, and keeps each request
- * until its reply has been passed on.
+ * A *circuit* is a program's connection to a cluster. It outlives its sockets, the *upstream connections*, so that the
+ * program sees one Redis that does not go away (docs/internals/CLIENT.md). It takes and gives only bytes of RESP, and
+ * keeps each request until its reply has been passed on.
  *
- * This file is the circuit's interface, and passes each event to the part that handles it. `lifecycle.ts` has its phases.
+ * This file is the circuit's interface, and passes each event to the part that handles it. `lifecycle.ts` has its
+ * phases.
  */
 
-import { Choice, type Party } from '../watch/choice.ts';
-import type { Findings, Watcher } from '../watch/watch.ts';
+import { Admission, MAX_STRANGER_BYTES } from '../core/admission.ts';
+import type { Backend } from '../core/backend.ts';
+import { Confirmations } from '../core/confirmations.ts';
+import type { CircuitOptions, Front } from '../core/front.ts';
+import { Lifecycle } from '../core/lifecycle.ts';
+import { Output } from '../core/output.ts';
+import type { Overlap } from '../core/overlap.ts';
+import { Receiver } from '../core/receiver.ts';
+import { Request } from '../core/request.ts';
+import { RequestQueue } from '../core/request-queue.ts';
+import { RequestReader } from '../core/request-reader.ts';
+import { Sender } from '../core/sender.ts';
+import { Settings } from '../core/settings.ts';
+import type { CircuitState } from '../core/state.ts';
+import { type Tracked, Tracking } from '../core/tracking.ts';
+import type { UpstreamConnection, UpstreamListener } from '../core/upstream-connection.ts';
+import { Choice, type Party } from '../health/choice.ts';
+import type { Findings, HealthObserver } from '../health/health-checker.ts';
 import type { Ports } from '../wire/ports.ts';
 import { Abandonment } from './abandonment.ts';
-import { Admission, MAX_STRANGER_BYTES } from './admission.ts';
 import { Closer } from './closer.ts';
-import { Confirmations } from './confirmations.ts';
 import { Dialer } from './dialer.ts';
-import type { CircuitOptions, Front } from './front.ts';
-import { Lifecycle } from './lifecycle.ts';
-import type { Link, LinkListener } from './link.ts';
 import { Losses } from './losses.ts';
 import { Mover } from './mover.ts';
-import { Output } from './output.ts';
-import type { Overlap } from './overlap.ts';
-import { Receiver } from './receiver.ts';
-import { Request } from './request.ts';
-import { RequestQueue } from './request-queue.ts';
-import { RequestReader } from './request-reader.ts';
-import { Sender } from './sender.ts';
-import { Settings } from './settings.ts';
-import type { CircuitState } from './state.ts';
-import { type Tracked, Tracking } from './tracking.ts';
-import type { Upstream } from './upstream.ts';
 
-export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
-  readonly upstream: Upstream;
+export class Circuit implements CircuitState, Tracked, UpstreamListener, HealthObserver {
+  readonly backend: Backend;
   readonly party: Party;
   readonly ports: Ports;
   readonly front: Front;
@@ -53,14 +54,14 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   readonly abandonment: Abandonment = new Abandonment(this);
   readonly closer: Closer = new Closer(this);
   confirmations = new Confirmations();
-  link: Link | null = null;
+  upstream: UpstreamConnection | null = null;
   overlap: Overlap | null = null;
   /** True if the front has been told to wait. */
   private isFull = false;
   private isAwake = false;
 
-  constructor(upstream: Upstream, party: Party, ports: Ports, front: Front, options: CircuitOptions) {
-    this.upstream = upstream;
+  constructor(backend: Backend, party: Party, ports: Ports, front: Front, options: CircuitOptions) {
+    this.backend = backend;
     this.party = party;
     this.ports = ports;
     this.front = front;
@@ -68,11 +69,11 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     this.queue = new RequestQueue(party.order);
     this.output = new Output(front);
     this.settings = new Settings(() => front.login?.() ?? null);
-    this.tracking = new Tracking(this, upstream.toldIds);
+    this.tracking = new Tracking(this, backend.toldIds);
     this.admission = new Admission(options.guard);
-    this.choice = new Choice(upstream.watch, party, ports);
-    this.reader = new RequestReader(this.queue, upstream.scripts, options, this.admission);
-    upstream.watch.join(this);
+    this.choice = new Choice(backend.health, party, ports);
+    this.reader = new RequestReader(this.queue, backend.scripts, options, this.admission);
+    backend.health.join(this);
     ports.soon(() => this.dialer.dial());
   }
 
@@ -80,7 +81,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
 
   /** The memory that the circuit holds for its program, in bytes. */
   get bytes(): number {
-    const replies = (this.link?.parts.bytes ?? 0) + (this.overlap?.bytes ?? 0);
+    const replies = (this.upstream?.parts.bytes ?? 0) + (this.overlap?.bytes ?? 0);
     return this.queue.bytes + this.reader.partialBytes + replies + this.settings.bytes + this.tracking.bytes;
   }
 
@@ -132,8 +133,8 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
    * lost. The program's client has restored the login of its options and the subscriptions by itself.
    */
   adopt({ settings: old, confirmations, tracking }: Circuit): void {
-    const { settings, queue, link } = this;
-    if (old.watch !== 'none' && link !== null) link.watch = 'lost';
+    const { settings, queue, upstream } = this;
+    if (old.watch !== 'none' && upstream !== null) upstream.watch = 'lost';
     this.confirmations = confirmations;
     this.tracking.adopt(tracking);
     this.reader.transaction = old.transaction?.last === null ? old.transaction : null;
@@ -147,7 +148,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     this.settings.watch = 'none';
   }
 
-  // ------------------------------------------------------------------ events of the link and of the shared parts
+  // ------------------------------------------------------------------ events from outside
 
   get lostAt(): number {
     return this.losses.lostAt;
@@ -157,24 +158,24 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     return this.losses.isResolving;
   }
 
-  onLinkOpen(link: Link): void {
-    this.dialer.prepare(link);
+  onUpstreamOpen(upstream: UpstreamConnection): void {
+    this.dialer.prepare(upstream);
     this.advance();
   }
 
-  onLinkData(link: Link, chunk: Buffer): void {
-    this.receiver.read(link, chunk);
+  onUpstreamData(upstream: UpstreamConnection, chunk: Buffer): void {
+    this.receiver.read(upstream, chunk);
     this.advance();
   }
 
-  onLinkClose(link: Link): void {
-    if (link === this.overlap?.old) this.mover.endOverlap(this.overlap, link);
-    else if (link === this.link) this.losses.onClose(link);
+  onUpstreamClose(upstream: UpstreamConnection): void {
+    if (upstream === this.overlap?.old) this.mover.endOverlap(this.overlap, upstream);
+    else if (upstream === this.upstream) this.losses.onClose(upstream);
     this.advance();
   }
 
   review(findings: Findings): void {
-    if (this.link === null) this.dialer.review(findings);
+    if (this.upstream === null) this.dialer.review(findings);
     this.mover.review(findings);
     if (this.life.hasHungUp) this.wake();
   }
@@ -203,7 +204,7 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
     const { queue, tracking, receiver, life } = this;
     if (!life.hasEnded) {
       receiver.answerLocals();
-      if (tracking.isDue && tracking.mayResume && queue.sentCount === 0) tracking.resume(this.link!);
+      if (tracking.isDue && tracking.mayResume && queue.sentCount === 0) tracking.resume(this.upstream!);
       this.send();
       if (receiver.hasQuit || (this.reader.isEnded && queue.isEmpty)) this.closer.close('finished');
       else this.mover.advance();
@@ -212,31 +213,31 @@ export class Circuit implements CircuitState, Tracked, LinkListener, Watcher {
   }
 
   private send(): void {
-    const { link, queue, party, life, mover, abandonment } = this;
+    const { upstream, queue, party, life, mover, abandonment } = this;
     if (!this.admission.isAdmitted) this.checkStranger();
     abandonment.review();
-    const isMoving = life.hasBeenOpen && (mover.move !== null || link?.phase !== 'open');
+    const isMoving = life.hasBeenOpen && (mover.move !== null || upstream?.phase !== 'open');
     // Nobody waits for a subscription that its own program delays.
     const isStuck = mover.isPaused || queue.first?.kind === 'blocking' || queue.first?.kind === 'wait';
     party.order.update(this, isStuck ? null : queue.firstSubscribing, isMoving);
     if (this.overlap?.old && !queue.isEmpty) this.dialer.hurry();
-    abandonment.afterSending(link?.phase === 'open' && !link.hasWrittenBlind && this.sendOn(link));
+    abandonment.afterSending(upstream?.phase === 'open' && !upstream.hasWrittenBlind && this.sendOn(upstream));
     if (queue.first?.isLocal) this.wake();
   }
 
   /** Returns true if anything was sent. */
-  private sendOn(link: Link): boolean {
-    const { watch } = this.upstream;
-    const hasSent = this.sender.send(link, this.mover.move);
+  private sendOn(upstream: UpstreamConnection): boolean {
+    const { health } = this.backend;
+    const hasSent = this.sender.send(upstream, this.mover.move);
     // If the node has closed during a stall, a second write would fail, and would destroy the socket with its goodbye.
-    if (hasSent && watch.hasStalled) {
-      link.hasWrittenBlind = true;
-      watch.catchUp(() => {
-        link.hasWrittenBlind = false;
+    if (hasSent && health.hasStalled) {
+      upstream.hasWrittenBlind = true;
+      health.catchUp(() => {
+        upstream.hasWrittenBlind = false;
         this.wake();
       });
     }
-    if (this.life.hasHungUp && link.blocker !== null) link.hangUp();
+    if (this.life.hasHungUp && upstream.blocker !== null) upstream.hangUp();
     return hasSent;
   }
 

@@ -1,27 +1,32 @@
 /**
- * Chooses the node for each link of a circuit, and decides when to give up.
+ * Chooses the node for each upstream connection of a circuit, and decides when to give up.
  *
  * Circuits come in *parties* that use one node: a client of `connect` with its duplicates, or all clients of a proxy.
  */
 
 import type { Ports } from '../wire/ports.ts';
 import { GapNotices } from './gap-notices.ts';
+import type { Findings, HealthChecker } from './health-checker.ts';
 import type { Host } from './host.ts';
 import { SubscriptionOrder } from './subscription-order.ts';
 import { answers, isStopping, SILENT_MS } from './verdicts.ts';
-import type { Findings, Watch } from './watch.ts';
 
 /** A choice waits this many ms for the probes of slower hosts, in order to find the preferred node. */
 const SURVEY_MS = 250;
 /** Without any answer it waits this many ms, and then tries the hosts in turn. */
 const BLIND_MS = 2000;
-/** A host that has failed a new link is the last choice for this many ms, although its probe may still work. */
+/**
+ * A host that has failed a new upstream connection is the last choice for this many ms, although its probe may still
+ * work.
+ */
 const SHUN_MS = 10_000;
 
 export class Party {
-  /** The party's node, or null before its first link. */
+  /** The party's node, or null before its first upstream connection. */
   host: Host | null = null;
-  /** True if all circuits follow the party's node. Otherwise those that are blocked or listening stay where they are. */
+  /**
+   * True if all circuits follow the party's node. Otherwise those that are blocked or listening stay where they are.
+   */
   readonly movesTogether: boolean;
   /** Until when each host is shunned. */
   readonly shunned = new Map<Host, number>();
@@ -34,16 +39,16 @@ export class Party {
 }
 
 export class Choice {
-  /** The number of links that have failed since the last one that worked. */
+  /** The number of upstream connections that have failed since the last one that worked. */
   private attempts = 0;
   private downSince: number;
   private readonly shunned: Map<Host, number>;
-  private readonly watch: Watch;
+  private readonly health: HealthChecker;
   private readonly party: Party;
   private readonly ports: Ports;
 
-  constructor(watch: Watch, party: Party, ports: Ports) {
-    this.watch = watch;
+  constructor(health: HealthChecker, party: Party, ports: Ports) {
+    this.health = health;
     this.party = party;
     this.ports = ports;
     this.downSince = ports.now();
@@ -52,13 +57,13 @@ export class Choice {
   }
 
   /**
-   * Returns the host for a new link, or null while the probes have not found enough.
+   * Returns the host for a new upstream connection, or null while the probes have not found enough.
    * @param wished a host that this circuit needs for a reason of its own
    */
   choose(wished: Host | undefined): Host | null {
-    const { watch, party } = this;
-    if (watch.hosts.length === 1) return watch.hosts[0];
-    const { preferred, good } = watch.findings;
+    const { health, party } = this;
+    if (health.hosts.length === 1) return health.hosts[0];
+    const { preferred, good } = health.findings;
     const known = [wished, preferred, party.host].find((host) => host && good.includes(host) && !this.isShunned(host));
     const host = known ?? this.survey(good);
     if (host === null || (host.isInQuestion && host.silentMs < SILENT_MS)) return null;
@@ -68,13 +73,13 @@ export class Choice {
   }
 
   private survey(good: readonly Host[]): Host | null {
-    const { watch, ports } = this;
-    const { hosts } = watch;
-    watch.alarm();
+    const { health, ports } = this;
+    const { hosts } = health;
+    health.alarm();
     const answering = hosts.filter((host) => answers(host) && !isStopping(hosts, host));
     const waitMs = answering.length > 0 ? SURVEY_MS : BLIND_MS;
     const isAwaited = (host: Host) => host.isPending && (answering.length === 0 || host.silentMs < SILENT_MS);
-    if (hosts.some(isAwaited) && ports.now() - watch.alarmedAt < waitMs) return null;
+    if (hosts.some(isAwaited) && ports.now() - health.alarmedAt < waitMs) return null;
     const welcome = good.filter((host) => !this.isShunned(host));
     if (welcome.length > 0) return welcome[Math.floor(ports.random() * welcome.length)];
     const rest = good.length > 0 ? good : answering.length > 0 ? answering : hosts;
@@ -92,7 +97,7 @@ export class Choice {
     return this.ports.now() < (this.shunned.get(host) ?? Number.NEGATIVE_INFINITY);
   }
 
-  /** Notes the end of a link that has worked. */
+  /** Notes the end of an upstream connection that has worked. */
   startOver(): void {
     this.attempts = 0;
     this.downSince = this.ports.now();
@@ -105,12 +110,12 @@ export class Choice {
 
   /** True if a further attempt has no better chance than those that have failed. */
   get hasTriedAll(): boolean {
-    const { hosts } = this.watch;
+    const { hosts } = this.health;
     const hasHope = hosts.some((host) => answers(host) || host.isPending);
     return this.attempts >= hosts.length || (this.attempts > 0 && !hasHope);
   }
 
-  /** For how many ms the circuit has had no link that works. */
+  /** For how many ms the circuit has had no upstream connection that works. */
   get downMs(): number {
     return this.ports.now() - this.downSince;
   }

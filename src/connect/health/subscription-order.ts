@@ -2,8 +2,8 @@
  * Keeps a party's commands from overtaking its earlier subscriptions. Many programs send `SUBSCRIBE`, and then cause a
  * message on another connection without waiting for the confirmation. On one Redis they hear that message.
  *
- * `PUBLISH` waits for every earlier subscription. Any other write needs a further program to cause a message, which takes
- * longer than a subscription does. So it waits only for the subscriptions that a move has delayed.
+ * `PUBLISH` waits for every earlier subscription. Any other write needs a further program to cause a message, which
+ * takes longer than a subscription does. So it waits only for the subscriptions that a move has delayed.
  */
 import type { Ports, Timer } from '../wire/ports.ts';
 
@@ -25,7 +25,7 @@ export class SubscriptionOrder {
 
   /**
    * @param first the turn of the circuit's oldest subscription without a confirmation, or null
-   * @param isMoving true if the circuit is about to leave its link, or has lost it
+   * @param isMoving true if the circuit is about to leave its upstream connection, or has lost it
    */
   update(member: Member, first: number | null, isMoving: boolean): void {
     if (first === null && this.unconfirmed.awaited.size === 0) return;

@@ -1,8 +1,9 @@
 /**
- * Paces the links that dial one host. A handshake of TLS costs both sides milliseconds, so thousands at once would all
- * reach their timeout, and would keep every other request waiting.
+ * Paces the upstream connections that dial one host. A handshake of TLS costs both sides milliseconds, so thousands at
+ * once would all reach their timeout, and would keep every other request waiting.
  *
- * After a failure only one link dials at a time, with a growing pause. Its outcome counts for all circuits that wait.
+ * After a failure only one upstream connection dials at a time, with a growing pause. Its outcome counts for all
+ * circuits that wait.
  */
 import type { Ports, Timer } from '../wire/ports.ts';
 
@@ -20,11 +21,17 @@ interface Waiter {
 
 export class Dials {
   private count = 0;
-  /** The number of failures since a link or a new probe last had an answer, and the time of the next dial. */
+  /**
+   * The number of failures since an upstream connection or a new probe last had an answer, and the time of the next
+   * dial.
+   */
   private failures = 0;
   private retryAt = 0;
   private timer: Timer | null = null;
-  /** The circuits that wait: first those that are in a hurry, and then the idle subscribers that still have their old link. */
+  /**
+   * The circuits that wait: first those that are in a hurry, and then the idle subscribers that still have their old
+   * upstream connection.
+   */
   private readonly queues = [new Set<Waiter>(), new Set<Waiter>()];
   private readonly ports: Ports;
 
