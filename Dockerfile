@@ -1,7 +1,7 @@
 # A node in a container: data in /data, clients at 6379, other nodes at 16379, other sites at 17379. See docs/DEPLOYING.md.
 #   docker build -t gramme .
 #   docker run -p 127.0.0.1:6379:6379 -v gramme:/data gramme
-FROM node:24-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /opt/gramme
 COPY package.json package-lock.json tsconfig.json tsconfig.build.json ./
 COPY src ./src
@@ -11,7 +11,7 @@ RUN npm ci --ignore-scripts && npm run build
 RUN npm pkg delete optionalDependencies.sqlite3 optionalDependencies.net-ping && npm prune --omit=dev --ignore-scripts
 
 # `--target drop-in`: it begins as root in /data, as the images of Redis and Valkey do, and so takes their volumes.
-FROM node:24-bookworm-slim AS drop-in
+FROM node:26-bookworm-slim AS drop-in
 # GRAMME_IMAGE has a server read REDIS_ARGS and REDIS_PASSWORD, also under another entry point.
 ENV NODE_ENV=production GRAMME_IMAGE=1 PATH=/opt/gramme/bin:$PATH
 WORKDIR /opt/gramme

@@ -51,7 +51,7 @@ await bundle.write({ dir: 'dist', format: 'es', chunkFileNames: 'parts/[name]-[h
 await bundle.close();
 await buildProbe('cli/ping-main', 'ping');
 await buildProbe('cli/redis-cli/main', 'redis-cli');
-// The client shares no file with the server. Node.js 20.17 can't `require` a module, so it is built for CommonJS too.
+// The client shares no file with the server. Jest's `require` can't load an ES module, so it is built for CommonJS too.
 const client = await rollup({ input: `${MODULES}/client.js`, external: isPackage });
 await client.write({ file: 'dist/client.js', format: 'es' });
 await client.write({ file: 'dist/client.cjs', format: 'cjs' });

@@ -2,7 +2,7 @@
  * Tests a fresh installation: each package is packed, installed into an empty project with a Node.js from conda-forge
  * and without a compiler, and used as in docs/EMBEDDING.md. It needs `micromamba` on the PATH.
  *   npm run fresh-install                 on the newest Node.js
- *   npm run fresh-install -- 22 24        on these
+ *   npm run fresh-install -- 26.0 26      on these
  *   npm run fresh-install -- --tests 26   the tests of the SQLite engine and of durability there, too, with Node's own SQLite
  *   npm run fresh-install -- --long-tests the long tests of the same files
  */

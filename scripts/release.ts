@@ -5,7 +5,6 @@
  */
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
-import { isBuiltin } from 'node:module';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { ROOT } from '../compat-tests/harness/project.ts';
@@ -48,12 +47,6 @@ function apply(edits: Map<string, string>): () => void {
 async function tryOut(tarball: string, clientTarball: string, folder: string): Promise<void> {
   const project = new Project(folder, process.env['PATH']!);
   project.install(tarball, '--ignore-scripts');
-  if (!isBuiltin('node:sqlite')) {
-    // Node.js 20 needs the package `sqlite3`, which takes minutes to compile. The clone has compiled it already.
-    const sqlite = path.join(folder, 'node_modules', 'sqlite3');
-    fs.rmSync(sqlite, { recursive: true, force: true });
-    fs.symlinkSync(path.join(ROOT, 'node_modules', 'sqlite3'), sqlite);
-  }
   await project.check(clientTarball);
 }
 

@@ -44,7 +44,7 @@ function asServer<T>(attempt: () => T): T | null {
 function realPathOf(file: string): string | null {
   let rest = file.split('/');
   let at = file.startsWith('/') ? '/' : process.cwd();
-  for (let links = 0; rest.length > 0; ) {
+  for (let links = 0; rest.length > 0;) {
     const next = path.join(at, rest.shift()!);
     const stat = fs.lstatSync(next, { throwIfNoEntry: false });
     if (stat === undefined) return null;

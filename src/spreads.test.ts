@@ -35,7 +35,7 @@ const BOUNDED: Record<string, string[]> = {
     'platform/sqlite/digits.ts params',
     'platform/sqlite/meta.ts rows.flat()',
     'platform/sqlite/row-reader.ts params',
-    'platform/sqlite/thread.ts values',
+    'platform/sqlite/thread.ts params',
   ],
   'arguments of a call of the program, which ioredis spreads too': [
     'connect/dynamo-methods.ts only(',

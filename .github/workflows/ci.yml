@@ -27,7 +27,7 @@ jobs:
     # .ci/run installs packages of Debian 12 as root. The tests of the deployment files make network namespaces and
     # mount file systems, which takes a privileged container.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4

@@ -89,10 +89,10 @@ async function redisPy(scope: Scope, port: number): Promise<Program> {
   });
   atEnd(scope, () => child.kill());
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
-  const masters = Number((await lines.next()).value);
+  const masters = Number((await lines.next()).value!);
   const look = async () => {
     child.stdin.write('\n');
-    const seen = JSON.parse((await lines.next()).value);
+    const seen = JSON.parse((await lines.next()).value!);
     if ('error' in seen) throw new Error(seen.error);
     return seen;
   };

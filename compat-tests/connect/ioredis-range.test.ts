@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { IOREDIS_RANGE, OLDEST_IOREDIS } from '../../scripts/release/manifest.ts';
 import { longTest } from '../../src/sim/effort.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
-import { registryEnvironment, testEnvironment } from '../harness/environment.ts';
+import { testEnvironment } from '../harness/environment.ts';
 import { ROOT, TOOL } from '../harness/project.ts';
 import { startNode, startNodes } from '../harness/start.ts';
 
@@ -36,7 +36,7 @@ for (const [which, wanted] of Object.entries({ oldest: OLDEST_IOREDIS, newest: I
   longTest(`the package works on the ${which} ioredis of its range`, async (t) => {
     const project = fs.realpathSync(temporaryDirectory(t));
     const options = ['--prefix', project, '--no-audit', '--no-fund', '--ignore-scripts'];
-    await run(registryEnvironment(), 'npm', 'install', ...options, `ioredis@${wanted}`);
+    await run(process.env, 'npm', 'install', ...options, `ioredis@${wanted}`);
     // With `NODE_TEST_CONTEXT`, a test file would report to a runner in a binary format.
     const env = { ...testEnvironment(project), NODE_TEST_CONTEXT: undefined };
     const node = (...args: string[]) => run(env, process.execPath, ...args);

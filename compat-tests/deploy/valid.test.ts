@@ -14,7 +14,6 @@ import { promisify } from 'node:util';
 import { releaseTest, test } from '../../src/sim/effort.ts';
 import { Child } from '../harness/child.ts';
 import { freshDirectory } from '../harness/directories.ts';
-import { registryEnvironment } from '../harness/environment.ts';
 import { freePort } from '../harness/ports.ts';
 import { needs } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
@@ -49,9 +48,7 @@ test('the Dockerfile copies exactly what .dockerignore lets through', () => {
 releaseTest("the Dockerfile's first stage builds from the files that it copies", async () => {
   const stage = path.join(work, 'stage');
   // npm sets variables about this project for its scripts
-  const env = Object.fromEntries(
-    Object.entries(registryEnvironment()).filter(([name]) => !/^(npm_|NODE_TEST)/.test(name)),
-  );
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(npm_|NODE_TEST)/.test(name)));
   for (const [name, rest] of stages()[0]) {
     if (name === 'COPY')
       for (const [from, to] of copiesOf(rest))

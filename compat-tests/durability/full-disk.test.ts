@@ -33,7 +33,7 @@ const random = new Prng(varied(1));
 /** Writes unique keys until the server refuses them. Resolves with the acknowledged keys and the error. */
 async function fill(server: TestNode, acknowledged: Set<string>): Promise<string> {
   let refusal = '';
-  for (const end = Date.now() + DEADLINE_MS; refusal === '' && Date.now() < end; ) {
+  for (const end = Date.now() + DEADLINE_MS; refusal === '' && Date.now() < end;) {
     const client = await Pipeline.connect(server.port);
     while (refusal === '' && !client.closed) {
       await client.room(DEPTH);

@@ -97,7 +97,7 @@ async function wear(scope: Scope, minutes: number, appendfsync: string): Promise
   await serving();
   const writer = new Writer();
   const writing = writer.run(server.port);
-  for (const until = Date.now() + minutes * 60_000; Date.now() < until && faults.length === 0; ) {
+  for (const until = Date.now() + minutes * 60_000; Date.now() < until && faults.length === 0;) {
     await sleep(500 + Math.random() * 4000);
     const dice = Math.random();
     if (dice < 0.3) {

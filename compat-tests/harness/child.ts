@@ -17,14 +17,8 @@ const PAGE_BYTES = 4096;
 /** Tests with fixed seeds save processor time. Searches, benchmarks and the soak test run a server as people do. */
 export const IS_THRIFTY = ['usual', 'long', 'release'].includes(process.env['TEST_EFFORT'] ?? '');
 
-/**
- * The options of Node.js that save processor time. A process that lives for seconds spends a quarter of its time on
- * optimising code that it hardly runs again, so only the hottest code is optimised. Node.js 22 lacks that option.
- */
-export const THRIFTY_FLAGS = [
-  ...(IS_THRIFTY ? ['--no-parallel-scavenge', '--no-turbo-inlining'] : []),
-  ...(IS_THRIFTY && process.version.startsWith('v20.') ? ['--interrupt-budget=1000000'] : []),
-];
+/** The options of Node.js that save processor time. A process that lives for seconds gains little from optimised code. */
+export const THRIFTY_FLAGS = IS_THRIFTY ? ['--no-parallel-scavenge', '--no-turbo-inlining'] : [];
 
 /** Options of Node.js for a server or the tool. */
 export const NODE_FLAGS = ['--max-semi-space-size=32', ...THRIFTY_FLAGS];

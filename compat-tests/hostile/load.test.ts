@@ -64,7 +64,7 @@ describe('clients that cost', () => {
     attacker.onData = (chunk) => {
       // each chunk must be a piece of the same reply, repeated without end
       const from = bytes % reply.length;
-      for (let at = 0; at < chunk.length; ) {
+      for (let at = 0; at < chunk.length;) {
         const start = (from + at) % reply.length;
         const n = Math.min(chunk.length - at, cycle.length - start);
         if (cycle.compare(chunk, at, at + n, start, start + n) !== 0) wrong++;

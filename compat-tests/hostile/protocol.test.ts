@@ -33,7 +33,7 @@ describe('hostile bytes', () => {
       const bytes = Buffer.from(Array.from({ length: 1 + random.int(400) }, () => random.int(256)));
       if (seed % 3 === 0) bytes[0] = 42;
       const attacker = await Attacker.connect(server.port);
-      for (let at = 0; at < bytes.length; ) {
+      for (let at = 0; at < bytes.length;) {
         const n = 1 + random.int(bytes.length);
         await attacker.write(bytes.subarray(at, at + n));
         at += n;

@@ -24,10 +24,9 @@ const FAULT = /^kill | dynamo links cut /;
 
 /** Turns shown output into a pattern that has one group for each example value. */
 function patternOf(shown: string): RegExp {
-  const literal = (text: string) => text.replace(/[$()*+.?[\\\]^{|}]/g, '\\$&');
   const parts = shown
     .split(EXAMPLE_VALUE)
-    .map((part, i) => (i % 2 === 1 ? '([\\w.-]+)' : part.split('...').map(literal).join('.*')));
+    .map((part, i) => (i % 2 === 1 ? '([\\w.-]+)' : part.split('...').map(RegExp.escape).join('.*')));
   return new RegExp(`^${parts.join('')}$`);
 }
 

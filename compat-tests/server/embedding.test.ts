@@ -15,7 +15,6 @@ import { assertContents } from '../../scripts/release/contents.ts';
 import { cases, longTest, releaseTest, scaledTest, test } from '../../src/sim/effort.ts';
 import { Child } from '../harness/child.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
-import { registryEnvironment } from '../harness/environment.ts';
 import { needs } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
 import { fileScope } from '../harness/scope.ts';
@@ -23,9 +22,8 @@ import { fileScope } from '../harness/scope.ts';
 const MODULES = path.join(ROOT, 'node_modules');
 /** The timeout of `npm install`, in ms. */
 const INSTALL_MS = 300_000;
-/** The last versions for Node.js 20. */
 const RUNNERS = [
-  ['vitest', '4'],
+  ['vitest', '5'],
   ['jest', '30'],
 ];
 
@@ -128,7 +126,7 @@ releaseTest('vitest and jest run their examples', async (t) => {
   fs.mkdirSync(tools);
   const wanted = RUNNERS.map(([name, version]) => `${name}@${version}`);
   const npm = ['install', '--ignore-scripts', '--no-audit', '--no-fund', '--prefix', tools, ...wanted];
-  const { code } = await new Child(t, ['npm', ...npm], { cwd: tools, env: registryEnvironment() }).exited(INSTALL_MS);
+  const { code } = await new Child(t, ['npm', ...npm], { cwd: tools }).exited(INSTALL_MS);
   const skip = needs('a registry from which npm can install vitest and jest', code === 0);
   if (skip) return t.skip(skip);
   const from = path.join(tools, 'node_modules');

@@ -1,9 +1,9 @@
 // @isolation shared
 /**
  * Rows and hints reach their files and are read back, on this Node.js and on each in `OTHER_NODES` (paths, separated by
- * colons). `.ci/run` names the oldest of each line in `engines`: its `node:sqlite` can do less than the newest.
- *   micromamba create -p /tmp/node22 -c conda-forge nodejs=22.13
- *   OTHER_NODES=/tmp/node22/bin/node npm run test:release -- node-versions
+ * colons). `.ci/run` names the oldest that `engines` allows, because its `node:sqlite` can do less than the newest.
+ *   micromamba create -p /tmp/node26 -c conda-forge nodejs=26.0
+ *   OTHER_NODES=/tmp/node26/bin/node npm run test:release -- node-versions
  */
 
 import assert from 'node:assert/strict';
@@ -20,12 +20,6 @@ import { eventually } from '../harness/waiting.ts';
 
 const KEYS = Array.from({ length: 20 }, (_, i) => `key:${i}`);
 
-/** The SQLite that people have on this Node.js: its own, if it has one. */
-function sqliteOf(node: string): string {
-  const has = execFileSync(node, ['-p', 'require("node:module").isBuiltin("node:sqlite")'], { encoding: 'utf8' });
-  return has.trim() === 'true' ? 'node:sqlite' : 'sqlite3';
-}
-
 function shows(node: ProcessNode, field: string, value: number): Promise<void> {
   return eventually(async () => assert.equal((await node.info('everything')).get(field), String(value), field));
 }
@@ -36,7 +30,7 @@ for (const node of tiers([], [process.execPath], OTHER_NODES)) {
   const name = `Node.js ${execFileSync(node, ['--version'], { encoding: 'utf8' }).trim()}`;
 
   tieredTest(`${name} writes rows and hints, and reads them after a restart`, async (t) => {
-    const env = { ...process.env, GRAMME_SQLITE: sqliteOf(node) };
+    const env = { ...process.env, GRAMME_SQLITE: 'node:sqlite' };
     const cluster = await startNodes(t, { count: 2, mode: 'process', command: [node, SERVER], env });
     const [first, second] = cluster.nodes;
     await eventually(async () => {

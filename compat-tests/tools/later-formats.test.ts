@@ -214,7 +214,7 @@ async function laterRelease(scope: Scope, server: TestNode): Promise<{ url: stri
       else upstream.write(resp(name, ...args), 'latin1');
     };
     const parser = new RedisParser({ returnBuffers: true, returnReply, returnError: () => {} });
-    client.on('data', (chunk) => parser.execute(chunk));
+    client.on('data', (chunk: Buffer) => parser.execute(chunk));
   });
   await once(proxy.listen(0, '127.0.0.1'), 'listening');
   scope.after(() => void proxy.close());

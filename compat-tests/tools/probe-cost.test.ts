@@ -16,9 +16,16 @@ import { startNode } from '../harness/start.ts';
 /** The most code that a health check may load, in bytes. The whole tool has several megabytes. */
 const MAX_BYTES = 100_000;
 /** Matches the costly modules of Node.js that a connection in plain text does not need. */
-const COSTLY = /^NativeModule (tls|crypto|http|zlib|internal\/modules\/esm\/module_job)$/;
+const COSTLY = /^NativeModule (tls|crypto|http|zlib)$/;
 
-const REPORTER = `process.on('exit', () => {
+const REPORTER = `require('node:module').registerHooks({
+  load(url, context, next) {
+    const loaded = next(url, context);
+    if (loaded.format === 'module') throw new Error(url + ' is an ES module');
+    return loaded;
+  },
+});
+process.on('exit', () => {
   const loaded = { files: Object.keys(require.cache).filter((file) => file !== __filename), builtIn: process.moduleLoadList };
   require('node:fs').writeFileSync(__dirname + '/loaded.json', JSON.stringify(loaded));
 });`;

@@ -146,7 +146,7 @@ async function startStandIn(scope: Scope, state: string, lost = '') {
   const server = createServer((socket) => {
     const returnReply = (args: string[]) => socket.write(encoded(replyTo(args.join(' '))));
     const parser = new RedisParser({ returnReply, returnError() {} });
-    socket.on('error', () => {}).on('data', (bytes) => parser.execute(bytes));
+    socket.on('error', () => {}).on('data', (bytes: Buffer) => parser.execute(bytes));
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   atEnd(scope, () => server.close());

@@ -242,7 +242,7 @@ async function startSource(scope: Scope, infos: Record<string, Reply>, changes: 
   const server = net.createServer((socket) => {
     const returnReply = (args: string[]) => socket.write(answer(args), 'latin1');
     const parser = new RedisParser({ returnBuffers: false, returnReply, returnError: () => {} });
-    socket.on('data', (bytes) => parser.execute(bytes)).on('error', () => {});
+    socket.on('data', (bytes: Buffer) => parser.execute(bytes)).on('error', () => {});
   });
   await new Promise<void>((listening) => server.listen(0, '127.0.0.1', listening));
   atEnd(scope, () => void server.close());

@@ -64,7 +64,7 @@ async function turn(target: Target, { clients, pipeline }: Load): Promise<Turn> 
   const endsAt = performance.now() + TURN_MS;
   await Promise.all(
     all.map(async (client) => {
-      for (let sentAt = performance.now(); sentAt < endsAt; ) {
+      for (let sentAt = performance.now(); sentAt < endsAt;) {
         await writeDurably(client, target, pipeline);
         const now = performance.now();
         if (now <= endsAt) times.push(now - sentAt);

@@ -45,7 +45,7 @@ async function load(port: number, keys: number): Promise<void> {
       if (answered === keys * OK_BYTES) resolve();
     });
   });
-  for (let at = 0; at < keys; ) {
+  for (let at = 0; at < keys;) {
     let chunk = '';
     for (const end = Math.min(keys, at + CHUNK_KEYS); at < end; at++)
       chunk += `*3\r\n$3\r\nSET\r\n$16\r\nkey:${String(at).padStart(12, '0')}\r\n$100\r\n${value}\r\n`;

@@ -22,7 +22,7 @@ function ours(): number {
   const argv = new Argv();
   let taken = 0;
   for (let round = 0; round < ROUNDS; round++) {
-    for (let at = 0; at < chunk.length; ) {
+    for (let at = 0; at < chunk.length;) {
       at = parser.next(argv, chunk, at, chunk.length);
       taken += argv.str(1).length + argv.str(2).length;
     }

@@ -9,7 +9,6 @@ const NEEDED = [
   'bin/gramme-server',
   'bin/launch.js',
   'bin/package.json',
-  'bin/postinstall.js',
   'conf/gramme.conf',
   'conf/gramme.service',
   'conf/install.sh',

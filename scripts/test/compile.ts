@@ -42,7 +42,7 @@ async function transpile(): Promise<void> {
     entryPoints: FOLDERS.flatMap(below).filter((file) => /(?<!\.d)\.ts$/.test(file)),
     outbase: '.',
     outdir: COMPILED,
-    target: 'node20',
+    target: 'node26',
     sourcemap: true,
     sourcesContent: false,
     write: false,

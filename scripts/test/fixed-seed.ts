@@ -1,5 +1,5 @@
 /** Loaded before files with property tests: the same run tries the same cases. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { SEED } from '../../src/sim/effort.ts';
 
 fc.configureGlobal({ seed: SEED });

@@ -102,11 +102,10 @@ class Lanes {
   async together(queue: TestFile[], isSimulated: boolean, yieldsUntil?: Promise<unknown>): Promise<void> {
     const common = this.argsOf('scripts/test/shared-process.ts', ['untracked', 'fixed-seed']);
     const args = isSimulated ? [...SIMULATOR_FLAGS, ...common] : [...REAL_TIME_FLAGS, ...common, '--suites'];
-    const node = (isSimulated && process.env['SIMULATOR_NODE']) || undefined;
     const env = isSimulated ? SIMULATOR_ENVIRONMENT : {};
     const hasLowPriority = yieldsUntil !== undefined;
     while (queue.length > 0) {
-      const shared = new TestProcess(args, { hasLowPriority, timeoutMs: 2 * this.timeoutMs, node, env });
+      const shared = new TestProcess(args, { hasLowPriority, timeoutMs: 2 * this.timeoutMs, env });
       void yieldsUntil?.then(() => shared.raisePriority());
       let file: TestFile;
       let result: Result;

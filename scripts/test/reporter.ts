@@ -6,9 +6,6 @@ import { END_OF_FILE, lineOf, processorSeconds } from './reports.ts';
 /** The runner adds these up itself. */
 const SUMMARY = /^(tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+$/;
 
-/** Node.js 20 reports the tests that `--name` leaves out as skipped, with this reason. */
-const FILTERED_OUT = 'test name does not match pattern';
-
 export default async function* report(events: AsyncIterable<TestEvent>): AsyncGenerator<string> {
   for await (const { type, data } of events) {
     if (type === 'test:diagnostic' && !SUMMARY.test(data.message)) yield `${data.message}\n`;
@@ -20,7 +17,6 @@ export default async function* report(events: AsyncIterable<TestEvent>): AsyncGe
       if (data.details.type === 'suite' && 'failureType' in error && error.failureType === 'subtestsFailed') continue;
       yield lineOf({ ...test, outcome: 'failed', why: inspect(error.cause ?? error, { depth: 4 }) });
     } else if (data.name === END_OF_FILE) yield lineOf({ kind: 'end', seconds: processorSeconds() });
-    else if (data.skip === FILTERED_OUT) continue;
     else if (data.skip) yield lineOf({ ...test, outcome: 'skipped', why: String(data.skip) });
     else if (data.details.type !== 'suite') yield lineOf({ ...test, outcome: 'passed', why: '' });
   }

@@ -27,8 +27,6 @@ export interface ProcessOptions {
   hasLowPriority: boolean;
   /** A file that takes longer than this hangs. */
   timeoutMs: number;
-  /** The Node.js that runs the tests. By default it is the runner's own. */
-  node?: string;
   /** Further environment variables. */
   env?: NodeJS.ProcessEnv;
 }
@@ -44,7 +42,7 @@ export class TestProcess {
   /** @param args those of Node.js */
   constructor(args: readonly string[], options: ProcessOptions) {
     this.options = options;
-    this.child = spawn(options.node ?? process.execPath, args, { env: { ...testEnvironment(), ...options.env } });
+    this.child = spawn(process.execPath, args, { env: { ...testEnvironment(), ...options.env } });
     if (options.hasLowPriority) os.setPriority(this.child.pid!, os.constants.priority.PRIORITY_BELOW_NORMAL);
     for (const input of [this.child.stdout, this.child.stderr])
       createInterface({ input }).on('line', (line) => this.onLine(line));

@@ -30,7 +30,7 @@ async function make(changes = {}) {
   const employ = (task: Task) => {
     const done = { ms: 0, longestMs: 0 };
     void (async () => {
-      for (let stretch = 0; ; ) {
+      for (let stretch = 0; ;) {
         if (task.mustYield()) {
           await task.turn();
           stretch = 0;

@@ -2,7 +2,7 @@
 /** The codec's two ends: what is written is read back, and what is cut short is never read as something else. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   ByteReader,
   ByteWriter,
@@ -46,8 +46,8 @@ function read(r: ByteReader, { kind, value }: Item): number | string {
   return r[kind]();
 }
 
-test('everything written is read back, from any buffer size and any offset', () => {
-  fc.assert(
+test('everything written is read back, from any buffer size and any offset', async () => {
+  await fc.assert(
     fc.property(
       fc.array(item, { maxLength: 40 }),
       fc.integer({ min: 1, max: 64 }),
@@ -66,8 +66,8 @@ test('everything written is read back, from any buffer size and any offset', () 
   );
 });
 
-test('one value cut anywhere throws, and never reads past its end', () => {
-  fc.assert(
+test('one value cut anywhere throws, and never reads past its end', async () => {
+  await fc.assert(
     fc.property(item, (i) => {
       const w = new ByteWriter();
       write(w, i);
@@ -81,9 +81,9 @@ test('one value cut anywhere throws, and never reads past its end', () => {
   );
 });
 
-test('random bytes are read or refused, as numbers that are safe', () => {
+test('random bytes are read or refused, as numbers that are safe', async () => {
   const kinds = ['u8', 'u32', 'u53', 'varint', 'str'] as const;
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.uint8Array({ maxLength: 20 }),
       fc.array(fc.constantFrom(...kinds), { maxLength: 8 }),

@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ChainedTable } from './chained-table.ts';
 
 interface Item {
@@ -15,9 +15,9 @@ function has(table: ChainedTable<Item>, item: Item): boolean {
   return next === item;
 }
 
-test('a table holds what a set holds, whichever hashes collide and however often an object is removed', () => {
+test('a table holds what a set holds, whichever hashes collide and however often an object is removed', async () => {
   const hashes = fc.array(fc.constantFrom(0, 1, 256, 257, -1, 2 ** 31 - 1, -(2 ** 31)), { minLength: 8, maxLength: 8 });
-  fc.assert(
+  await fc.assert(
     fc.property(hashes, fc.array(fc.tuple(fc.boolean(), fc.nat(7)), { maxLength: 60 }), (chosen, steps) => {
       const items: Item[] = chosen.map((hash) => ({ hash, nextInBucket: null }));
       const [table, set] = [new ChainedTable<Item>(), new Set<Item>()];

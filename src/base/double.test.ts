@@ -2,7 +2,7 @@
 /** Doubles as C reads them and Redis 8.8 prints them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { formatDouble, parseDouble, parseShortDecimal } from './double.ts';
 
 test('doubles are printed with the fewest digits', () => {
@@ -32,13 +32,13 @@ test('doubles are printed with the fewest digits', () => {
   for (const [n, text] of printed) assert.equal(formatDouble(n), text);
 });
 
-test('what is printed is read again', () => {
+test('what is printed is read again', async () => {
   const numbers = fc.oneof(
     fc.double({ noNaN: true }),
     fc.integer().map((n) => n / 2 ** 30),
     fc.integer().map((n) => n / 100),
   );
-  const all = fc.sample(numbers, 2000);
+  const all = await fc.sample(numbers, { numRuns: 2000 });
   for (const n of all) assert.ok(Object.is(parseDouble(formatDouble(n)), n), String(n));
 });
 
@@ -59,10 +59,10 @@ test('numbers are read as strtod reads them', () => {
   for (const [text, n] of read) assert.equal(parseDouble(text), n, text);
 });
 
-test('short decimals are read from bytes exactly as from text', () => {
+test('short decimals are read from bytes exactly as from text', async () => {
   const read = (text: string) => parseShortDecimal(Buffer.from(`-${text}9`), 1, 1 + text.length);
   const same = (text: string) => assert.equal(read(text), parseDouble(text), text);
-  fc.assert(fc.property(fc.stringMatching(/^-?\d{1,7}(\.\d{0,7})?$/), same), { numRuns: 20_000 });
+  await fc.assert(fc.property(fc.stringMatching(/^-?\d{1,7}(\.\d{0,7})?$/), same), { numRuns: 20_000 });
   for (const text of ['-0', '-0.0', '007', '999999999999999', '0.0000000000001']) same(text);
   for (const text of ['', '-', '.', '-.', '1.2.3', '1e3', '1 ', '--1', '1-', '9007199254740993'])
     assert.equal(read(text), Number.NaN, text);

@@ -2,7 +2,7 @@
 /** Hashes: keys that differ little must be spread as if they had nothing in common, for rings and ranges alike. */
 import assert from 'node:assert/strict';
 import { crc32 } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { cases, scaledTest, test } from '../sim/effort.ts';
 import { workBuffer } from './bytes.ts';
 import { addHash, crcOf, hash32, hash52, subtractHash } from './hash.ts';
@@ -97,9 +97,9 @@ test('hashes of many keys are distinct, and within their bounds', () => {
   assert.equal(seen.size, KEYS);
 });
 
-test('a sum of hashes knows no order, and gives up what is taken out', () => {
+test('a sum of hashes knows no order, and gives up what is taken out', async () => {
   const term = fc.oneof(fc.integer({ min: 0, max: SPAN - 1 }), fc.constantFrom(0, 1, SPAN - 1, SPAN / 2));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(term, { minLength: 1, maxLength: 20 }), fc.nat(), (terms, seed) => {
       const sum = terms.reduce(addHash, 0);
       assert.ok(Number.isInteger(sum) && sum >= 0 && sum < SPAN);

@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { bucketAt, bucketEnd, bucketOf } from './histogram.ts';
 
 test('buckets follow one another without gaps, and end where they say', () => {
@@ -13,8 +13,8 @@ test('buckets follow one another without gaps, and end where they say', () => {
   }
 });
 
-test("a bucket's end is off by at most its share of an octave", () => {
-  fc.assert(
+test("a bucket's end is off by at most its share of an octave", async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 0, max: 2 ** 31 - 1 }), fc.integer({ min: 1, max: 4 }), (usec, bits) => {
       const end = bucketEnd(bucketOf(usec, bits), bits);
       assert.ok(end >= usec && end - usec <= usec / 2 ** bits);

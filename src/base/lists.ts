@@ -28,26 +28,9 @@ export function sumOf<T>(items: Iterable<T>, numberOf: (item: T) => number): num
   return sum;
 }
 
-/** A `Map` or a `WeakMap`. */
-type AnyMap<K, V> = { get(key: K): V | undefined; set(key: K, value: V): unknown };
-
-/** Returns the value of a key. If the map has none, it first adds the one that `make` returns. */
-export function getOrAdd<K, V>(map: AnyMap<K, V>, key: K, make: () => NoInfer<V>): V {
-  let value = map.get(key);
-  if (value === undefined) map.set(key, (value = make()));
-  return value;
-}
-
 /** Appends an item to the list of a key, and begins that list if there is none. */
 export function pushAt<K, T>(lists: Map<K, T[]>, key: K, item: T): void {
   if (!lists.get(key)?.push(item)) lists.set(key, [item]);
-}
-
-/** Groups the items by their keys, and keeps their order. It stands in for `Map.groupBy`, which Node 20 lacks. */
-export function groupBy<K, T>(items: Iterable<T>, keyOf: (item: T) => K): Map<K, T[]> {
-  const groups = new Map<K, T[]>();
-  for (const item of items) pushAt(groups, keyOf(item), item);
-  return groups;
 }
 
 /** Returns the first index from `low` on for which `isBefore` is false, or else `high`. It is a binary search. */

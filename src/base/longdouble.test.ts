@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   addLongDouble,
   formatLongDouble,
@@ -130,8 +130,8 @@ const decimal = fc
   .tuple(fc.boolean(), fc.integer({ min: 0, max: 10 ** 9 }), fc.integer({ min: 0, max: 10 ** 9 }))
   .map(([negative, whole, fraction]) => `${negative ? '-' : ''}${whole}.${fraction}`);
 
-test('what is printed is read as the same value', () => {
-  fc.assert(
+test('what is printed is read as the same value', async () => {
+  await fc.assert(
     fc.property(decimal, (text) => {
       const printed = formatLongDouble(parse(text));
       assert.equal(formatLongDouble(parse(printed)), printed);
@@ -142,8 +142,8 @@ test('what is printed is read as the same value', () => {
   );
 });
 
-test('addition knows no order, and a number takes itself away', () => {
-  fc.assert(
+test('addition knows no order, and a number takes itself away', async () => {
+  await fc.assert(
     fc.property(decimal, decimal, (a, b) => {
       assert.equal(sum(a, b), sum(b, a));
       assert.equal(formatLongDouble(addLongDouble(parse(a), negateLongDouble(parse(a)))), '0');
@@ -151,7 +151,7 @@ test('addition knows no order, and a number takes itself away', () => {
   );
 });
 
-test('integers of 64 bits are exact', () => {
+test('integers of 64 bits are exact', async () => {
   const wide = fc.bigInt({ min: -(2n ** 62n), max: 2n ** 62n });
-  fc.assert(fc.property(wide, wide, (a, b) => assert.equal(sum(String(a), String(b)), String(a + b))));
+  await fc.assert(fc.property(wide, wide, (a, b) => assert.equal(sum(String(a), String(b)), String(a + b))));
 });

@@ -1,14 +1,14 @@
 // @isolation simulated @quick
 /** Strings are in the order in which a comparison of each pair puts them. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { scaled, scaledTest, test } from '../sim/effort.ts';
 import { orderOf, textsOf } from './sorting.ts';
 
-test('many strings are in the order of their bytes, and equal ones as they stand', () => {
+test('many strings are in the order of their bytes, and equal ones as they stand', async () => {
   const unit = fc.constantFrom('\0', 'a', 'b', '\xff');
   const text = fc.tuple(fc.constantFrom('', 'a', 'common '), fc.string({ unit, maxLength: 9 })).map((x) => x.join(''));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(text, { maxLength: 400, size: 'max' }), (texts) => {
       const expected = texts.map((s, i) => ({ s, i })).sort((a, b) => (a.s < b.s ? -1 : a.s > b.s ? 1 : a.i - b.i));
       assert.deepEqual(

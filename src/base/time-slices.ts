@@ -37,7 +37,7 @@ interface Writer {
  * @param part is called with each part
  */
 export function* writeInParts(w: Writer, work: Work<void>, part: (bytes: Buffer) => void): Work<void> {
-  for (let isDone = false; !isDone; ) {
+  for (let isDone = false; !isDone;) {
     isDone = work.next().done!;
     part(Buffer.from(w.buf.subarray(0, w.pos)));
     w.pos = 0;

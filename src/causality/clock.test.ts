@@ -2,11 +2,11 @@
 /** Tests the hybrid logical clock against a wall clock that jumps, and against remote timestamps far in the future. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { HybridClock, hlcOfMs, msOfHlc } from './clock.ts';
 
-test('timestamps strictly increase whatever the wall clock does, also across restarts', () => {
-  fc.assert(
+test('timestamps strictly increase whatever the wall clock does, also across restarts', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: -100_000, max: 100_000 })), fc.nat(10_000), (jumps, ahead) => {
       let now = 1_780_000_000_000;
       const wall = { now: () => now, monotonic: () => 0 };

@@ -2,7 +2,7 @@
 /** Tests causal contexts by comparing them with plain sets of timestamps. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { actorNumber } from './actors.ts';
 import { Context } from './context.ts';
@@ -26,8 +26,8 @@ function build(list: [number, number, number][]): { context: Context; members: S
   return { context, members };
 }
 
-test('a context holds exactly what was added', () => {
-  fc.assert(
+test('a context holds exactly what was added', async () => {
+  await fc.assert(
     fc.property(intervals, (list) => {
       const { context, members } = build(list);
       for (let who = 0; who < 3; who++) {
@@ -42,8 +42,8 @@ test('a context holds exactly what was added', () => {
   );
 });
 
-test('join is union, covers is inclusion, equal sets are equal contexts with equal bytes', () => {
-  fc.assert(
+test('join is union, covers is inclusion, equal sets are equal contexts with equal bytes', async () => {
+  await fc.assert(
     fc.property(intervals, intervals, (x, y) => {
       const a = build(x);
       const b = build(y);

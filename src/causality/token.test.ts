@@ -2,7 +2,7 @@
 /** Tests that an intact context token decodes to its original contents, and that every other token is refused. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { TOKEN_BAD, TOKEN_FOREIGN, TOKEN_OTHER_KEY } from '../base/errors.ts';
 import { actorNumber } from './actors.ts';
 import { Context } from './context.ts';
@@ -26,7 +26,7 @@ test('a token comes back as it went', () => {
   assert.deepEqual(back.sums, contents().sums);
 });
 
-test('damaged, truncated and forged tokens are refused, each character counts', () => {
+test('damaged, truncated and forged tokens are refused, each character counts', async () => {
   const token = mint.issue(0, 'key', contents());
   for (let i = 0; i < token.length; i++) {
     const other = token[i] === 'A' ? 'B' : 'A';
@@ -39,7 +39,7 @@ test('damaged, truncated and forged tokens are refused, each character counts', 
       (e) => e === TOKEN_BAD,
     );
   }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.string(), (s) => {
       assert.throws(
         () => mint.open(0, 'key', s),

@@ -2,6 +2,7 @@
  * The connector that ioredis gets through its option `Connector`, and the front of the client's circuits. It tells the
  * program of each move by the events of ioredis, although `status` stays `ready`.
  */
+import type { ConnectionOptions } from 'node:tls';
 import type { Redis, RedisOptions } from 'ioredis';
 import { backendFor } from './backends.ts';
 import { Circuit } from './circuit/circuit.ts';
@@ -67,7 +68,8 @@ export class CircuitConnector {
     const dial = {
       // As with plain ioredis, new certificates in the options apply to the next socket.
       get tls() {
-        return options.tls ? { ...options.tls } : undefined;
+        // ioredis has replaced the name of a profile by its options.
+        return options.tls ? { ...(options.tls as ConnectionOptions) } : undefined;
       },
       ...{ family, connectTimeout, keepAlive },
     };

@@ -40,7 +40,7 @@ type Client = Redis & Record<keyof typeof COMMANDS, (key: Key, ...args: Word[]) 
 /** Returns the options with their values, by their names in upper case. */
 function readOptions(words: readonly Word[]): Map<string, Word[]> {
   const options = new Map<string, Word[]>();
-  for (let at = 0; at < words.length; ) {
+  for (let at = 0; at < words.length;) {
     const name = String(words[at]).toUpperCase();
     options.set(name, words.slice(at, (at += name === 'KEEPTTL' ? 1 : 2)));
   }

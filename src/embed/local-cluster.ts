@@ -9,7 +9,6 @@ import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { GrammeError } from '../base/errors.ts';
-import { groupBy } from '../base/lists.ts';
 import { isRtt, MAX_RTT_MS } from '../cli/relay.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { whyGroupsNotReady } from '../cluster/group-status.ts';
@@ -274,7 +273,7 @@ export class LocalCluster implements RunningCluster {
     // Partitions with the same home replicas are compared together.
     const rings = up.filter((a) => up.find((b) => b.site === a.site) === a).map((a) => a.cluster.ring);
     const all = Array.from({ length: rings[0].partitions }, (_, p) => p);
-    const groups = groupBy(all, (p) => rings.flatMap((ring) => ring.homes(p)).join());
+    const groups = Map.groupBy(all, (p) => rings.flatMap((ring) => ring.homes(p)).join());
     for (const [homes, partitions] of groups) {
       const replicas = up.filter((p) => homes.includes(p.id));
       const digests = await Promise.all(

@@ -1,6 +1,6 @@
 // @isolation simulated @quick
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ReplyError } from '../base/errors.ts';
 import { runs, SEED, scaledTest, test } from '../sim/effort.ts';
 import { indenter } from './indent.ts';
@@ -49,7 +49,7 @@ test('a long text is read in slices', () => {
   assert.ok([...scan(`[${'1, '.repeat(100_000)}1]`)].length > 5);
 });
 
-scaledTest('the canonical form means what JSON.parse reads, and stays as it is', () => {
+scaledTest('the canonical form means what JSON.parse reads, and stays as it is', async () => {
   const property = fc.property(values, fc.nat(2), fc.boolean(), (value, indent, escapes) => {
     let given = JSON.stringify(value, null, indent);
     if (escapes)
@@ -58,18 +58,18 @@ scaledTest('the canonical form means what JSON.parse reads, and stays as it is',
     assert.deepEqual(parsed(text), JSON.parse(given));
     assert.equal(canonical(text), text);
   });
-  fc.assert(property, options);
+  await fc.assert(property, options);
 });
 
-scaledTest('a decimal becomes the shortest form of its double', () => {
+scaledTest('a decimal becomes the shortest form of its double', async () => {
   const decimals = fc.stringMatching(/^-?(0|[1-9]\d{0,16})\.0{0,7}\d{1,12}$/);
-  fc.assert(
+  await fc.assert(
     fc.property(decimals, (given) => canonical(given) === floatText(Number(given))),
     options,
   );
 });
 
-scaledTest('damaged text is refused exactly if JSON.parse refuses it', () => {
+scaledTest('damaged text is refused exactly if JSON.parse refuses it', async () => {
   const edits = fc.array(fc.tuple(fc.nat(), fc.nat(2), fc.constantFrom('', ...'{}[]",:\\u-+.e01 \n\0tn')), {
     maxLength: 3,
   });
@@ -86,14 +86,14 @@ scaledTest('damaged text is refused exactly if JSON.parse refuses it', () => {
     }
     assert.deepEqual(parsed(form), JSON.parse(text));
   });
-  fc.assert(property, options);
+  await fc.assert(property, options);
 });
 
-scaledTest('a text is indented as by JSON.stringify', () => {
+scaledTest('a text is indented as by JSON.stringify', async () => {
   const property = fc.property(values, (value) => {
     let text = '';
     indenter({ indent: '\t', newline: '\n', space: ' ' }, (piece) => (text += piece))(JSON.stringify(value));
     assert.equal(text, JSON.stringify(value, null, '\t'));
   });
-  fc.assert(property, options);
+  await fc.assert(property, options);
 });

@@ -4,7 +4,6 @@
  */
 import { RE2JS } from 're2js';
 import { OwnError, tryOr } from '../base/errors.ts';
-import { getOrAdd } from '../base/lists.ts';
 import { atOnce, type Work } from '../base/time-slices.ts';
 import { type Comparison, isStatic, type Operand, type Selector, type Step, type Test } from './path.ts';
 import { compare, isArray, isContainer, isEqual, isObject, isString, unquote } from './text.ts';
@@ -181,7 +180,7 @@ export class Selection<N extends Node> {
     if (typeof operand === 'string') return [{ text: operand } as N];
     if (!operand.isFromRoot) return this.all(operand.steps, node);
     this.fromRoot ??= new Map();
-    return getOrAdd(this.fromRoot, operand, () => this.all(operand.steps));
+    return this.fromRoot.getOrInsertComputed(operand, () => this.all(operand.steps));
   }
 
   private compares(a: N, by: Exclude<Comparison, '!='>, b: N): boolean {
@@ -202,7 +201,7 @@ export class Selection<N extends Node> {
   /** Returns true if the regular expression matches. An invalid one (it may come from the document) never matches. */
   private matches(string: string, source: string): boolean {
     this.patterns ??= new Map();
-    const pattern = getOrAdd(this.patterns, source, () => this.compile(source));
+    const pattern = this.patterns.getOrInsertComputed(source, () => this.compile(source));
     if (pattern === null) return false;
     this.spend((string.length * pattern.programSize()) / VISIT_BYTES);
     return pattern.test(decoded(string));

@@ -59,7 +59,7 @@ export function endOf(text: string, start: number, limit = text.length): number 
 
 /** The members of a container. A name has its quotes, and that of an element is ''. */
 export function* membersOf(text: string): Generator<[name: string, value: string]> {
-  for (let at = 1; at < text.length - 1; ) {
+  for (let at = 1; at < text.length - 1;) {
     const start = isObject(text) ? endOfString(text, at) + 1 : at;
     const end = endOf(text, start);
     yield [text.slice(at, Math.max(at, start - 1)), text.slice(start, end)];

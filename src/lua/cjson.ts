@@ -438,7 +438,7 @@ export class Cjson {
   private object(L: number, s: Settings): void {
     this.descend(L, s);
     let token = this.token(L, s);
-    for (let more = token !== '}'; more; ) {
+    for (let more = token !== '}'; more;) {
       if (token !== 'string') this.unexpected(L, 'object key string', token);
       token = this.token(L, s);
       if (token !== ':') this.unexpected(L, 'colon', token);

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Exchanges: equal trees cost one root, all differences are found and nothing else, and few bytes are spent. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { hash52 } from '../base/hash.ts';
 import { positionOf } from '../ring/position.ts';
 import { SLOTS, slotOf } from '../ring/slots.ts';
@@ -103,8 +103,8 @@ const side = fc.array(
   { maxLength: 300, size: 'max' },
 );
 
-scaledTest('random differences are all found and nothing else', () => {
-  fc.assert(
+scaledTest('random differences are all found and nothing else', async () => {
+  await fc.assert(
     fc.property(side, side, fc.constantFrom(1, 16, 1024, 16384), fc.nat({ max: 3 }), (x, y, partitions, crowd) => {
       const make = (list: typeof x) => {
         const rows = new Map(list.map((r) => [r.i, row(r.i, 0, r.version, r.version * 10 + r.damage, crowd)]));

@@ -2,7 +2,7 @@
 /** The tree against plain sums over its keys. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { addHash } from '../base/hash.ts';
 import { leafTerm, MerkleTree, partitionRange, TREE_BUCKETS, TREE_FANOUT } from './tree.ts';
@@ -36,8 +36,8 @@ function build(list: { key: number; version: number; remove: boolean }[]) {
   return { tree, terms };
 }
 
-test('sums and counts of every range are those of the keys in it, in whatever order they came', () => {
-  fc.assert(
+test('sums and counts of every range are those of the keys in it, in whatever order they came', async () => {
+  await fc.assert(
     fc.property(changes, (list) => {
       const { tree, terms } = build(list);
       for (const parts of [1, TREE_FANOUT, TREE_BUCKETS]) {
@@ -82,8 +82,8 @@ test('terms are spread over all 52 bits by every input alone', () => {
   }
 });
 
-test('said sums name the buckets that differ, and no others', () => {
-  fc.assert(
+test('said sums name the buckets that differ, and no others', async () => {
+  await fc.assert(
     fc.property(changes, changes, (mine, theirs) => {
       const [a, b] = [build(mine).tree, build(theirs).tree];
       const w = new ByteWriter(16);

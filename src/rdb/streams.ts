@@ -6,7 +6,7 @@
  */
 
 import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
-import { groupBy, pushAll } from '../base/lists.ts';
+import { pushAll } from '../base/lists.ts';
 import { Context } from '../causality/context.ts';
 import {
   FIRST_ID,
@@ -196,7 +196,7 @@ function producersOf(items: Items): ProducerFacts | null {
 }
 
 function writeProducers(w: ByteWriter, { limits, counts, messages }: ProducerFacts): void {
-  const byProducer = groupBy(messages, ({ producer }) => producer);
+  const byProducer = Map.groupBy(messages, ({ producer }) => producer);
   for (const n of [limits.seconds, limits.most, byProducer.size]) writeLength(w, n);
   for (const [producer, all] of byProducer) {
     const latest = all.slice(-limits.most);

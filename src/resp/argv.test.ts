@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { NO_GROUPS } from '../ring/key-groups.ts';
 import { slotOf } from '../ring/slots.ts';
@@ -11,9 +11,9 @@ import { Argv } from './argv.ts';
 
 const bytes = fc.uint8Array({ maxLength: 300 }).map((b) => Buffer.from(b).toString('latin1'));
 
-test('arguments are read as they were written, in place and behind whatever stands before them', () => {
+test('arguments are read as they were written, in place and behind whatever stands before them', async () => {
   const into = new Argv(1);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(bytes, { maxLength: 20 }), bytes, (args, before) => {
       const w = new ByteWriter(16);
       w.str(before);

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { createRequire } from 'node:module';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { parseInteger } from '../base/integer.ts';
 import { MAX_COMMAND_ARGS, MAX_INLINE_BYTES } from '../base/limits.ts';
 import { Argv } from './argv.ts';
@@ -78,8 +78,8 @@ const command = fc.array(argument, { minLength: 1, maxLength: 12 });
 const pipeline = fc.array(command, { maxLength: 12 });
 const cuts = fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { maxLength: 30 });
 
-test('any pipeline, cut anywhere, comes out as it went in', () => {
-  fc.assert(
+test('any pipeline, cut anywhere, comes out as it went in', async () => {
+  await fc.assert(
     fc.property(pipeline, cuts, (commands, places) => {
       const outcome = parse(cut(encode(commands), places));
       assert.deepEqual(outcome, { commands, error: null, left: 0 });
@@ -106,8 +106,8 @@ test('a command that is cut short waits, at every byte', () => {
     assert.deepEqual(parse([bytes.subarray(0, n)]), { commands: [], error: null, left: n });
 });
 
-test('redis-parser reads the same', () => {
-  fc.assert(
+test('redis-parser reads the same', async () => {
+  await fc.assert(
     fc.property(pipeline, cuts, (commands, places) => {
       const read: string[][] = [];
       const oracle = new OracleParser({
@@ -160,8 +160,8 @@ const noise = fc.oneof(
   fc.uint8Array({ maxLength: 200 }).map((b) => Buffer.from(b)),
 );
 
-test('random bytes end in commands or an error, the same ones however they are cut', () => {
-  fc.assert(
+test('random bytes end in commands or an error, the same ones however they are cut', async () => {
+  await fc.assert(
     fc.property(noise, cuts, (bytes, places) => {
       const whole = parse([bytes]);
       const pieces = parse(cut(bytes, places));
@@ -303,11 +303,11 @@ test('inline commands, quoted as redis-cli quotes', () => {
   for (const [line, expected] of facts) assert.deepEqual(splitInline(line), expected, line);
 });
 
-test('inline words survive quoting', () => {
+test('inline words survive quoting', async () => {
   const quote = (s: string) =>
     `"${Array.from(s, (c) => `\\x${c.charCodeAt(0).toString(16).padStart(2, '0')}`).join('')}"`;
   const word = fc.uint8Array({ maxLength: 12 }).map((b) => Buffer.from(b).latin1Slice());
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(word, { minLength: 1, maxLength: 6 }), cuts, (words, places) => {
       const bytes = Buffer.from(`${words.map(quote).join(' ')}\r\n`, 'latin1');
       assert.deepEqual(parse(cut(bytes, places)), { commands: [words], error: null, left: 0 });
@@ -364,7 +364,7 @@ test('a command that is dropped ends where it would have, however its bytes arri
   for (let step = 1; step < 60; step++) {
     const [parser, argv] = [new RequestParser(), new Argv()];
     const found: string[] = [];
-    for (let at = 0, end = 0; end < input.length; ) {
+    for (let at = 0, end = 0; end < input.length;) {
       end = Math.min(input.length, end + step);
       while (end - at >= parser.bytesWanted()) {
         const next = parser.next(argv, input, at, end);

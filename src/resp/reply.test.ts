@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { createRequire } from 'node:module';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ReplyWriter } from './reply.ts';
 
 // it has no types
@@ -88,8 +88,8 @@ function plain(reply: unknown): Value {
   return Array.isArray(reply) ? reply.map(plain) : (reply as Value);
 }
 
-test('redis-parser reads back what was written, whatever the buffer began with', () => {
-  fc.assert(
+test('redis-parser reads back what was written, whatever the buffer began with', async () => {
+  await fc.assert(
     fc.property(fc.array(value, { maxLength: 6 }), fc.integer({ min: 1, max: 300 }), (values, capacity) => {
       const w = new ReplyWriter(capacity);
       for (const v of values) write(w, v);

@@ -202,7 +202,7 @@ export class ReplyWriter {
 /** The strings of a reply, and its doubles, one after the other. */
 export function bulksOf(reply: Buffer): string[] {
   const list: string[] = [];
-  for (let at = 0; at < reply.length; ) {
+  for (let at = 0; at < reply.length;) {
     const end = reply.indexOf(13, at);
     const n = Number(reply.latin1Slice(at + 1, end));
     if (reply[at] === 44) list.push(reply.latin1Slice(at + 1, end));

@@ -6,7 +6,6 @@
  * proportional to its weight, within two constraints of replica placement. A host holds at most one replica of a
  * partition if there are enough hosts. Each zone holds N / zones replicas of each partition, rounded down or up.
  */
-import { groupBy } from '../base/lists.ts';
 import type { Layout, Member } from './layout.ts';
 import { Preferences } from './preference.ts';
 
@@ -31,7 +30,7 @@ function splitByWeight(total: number, weights: number[], low: number[], high: nu
 }
 
 function groupsOf(members: readonly Member[], indices: number[], field: 'host' | 'zone'): number[][] {
-  return [...groupBy(indices, (i) => members[i][field]).values()];
+  return [...Map.groupBy(indices, (i) => members[i][field]).values()];
 }
 
 const weightOf = (members: readonly Member[], group: number[]) => group.reduce((s, i) => s + members[i].weight, 0);

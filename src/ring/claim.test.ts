@@ -4,7 +4,7 @@
  * over 1 to 64 nodes and prints what it measured.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { hash52 } from '../base/hash.ts';
 import { cases, longTest, scaled, scaledTest, test } from '../sim/effort.ts';
 import { balance, fairShares, IMBALANCE_LIMIT } from './balance.ts';
@@ -39,8 +39,8 @@ function tokensOf(layout: Layout): Map<string, number> {
   return tokens;
 }
 
-scaledTest('any history of members: tokens by weight, N distinct hosts, every replica on somebody', () => {
-  fc.assert(
+scaledTest('any history of members: tokens by weight, N distinct hosts, every replica on somebody', async () => {
+  await fc.assert(
     fc.property(fc.array(members, { minLength: 1, maxLength: 4 }), (history) => {
       let layout: Layout | null = null;
       for (const now of history) {
@@ -72,8 +72,8 @@ scaledTest('any history of members: tokens by weight, N distinct hosts, every re
   );
 });
 
-scaledTest('the order in which members are named does not matter, and claiming again changes nothing', () => {
-  fc.assert(
+scaledTest('the order in which members are named does not matter, and claiming again changes nothing', async () => {
+  await fc.assert(
     fc.property(members, members, (first, second) => {
       const a = claim(claim(null, first, { partitions: 128 }), second);
       const b = claim(claim(null, [...first].reverse(), { partitions: 128 }), [...second].reverse());

@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 /** Which group a key is in, which slot it has, and how `linearizable-keys` is read. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Config, parseConfigText } from '../config/config.ts';
 import { runs, scaledTest, test } from '../sim/effort.ts';
 import { KeyGroups, MAX_GROUPS, NO_GROUPS } from './key-groups.ts';
@@ -46,7 +46,7 @@ test('* stands for all keys', () => {
   for (const key of ['', '*', '\0', '\xff', '{}', 'a{b}']) assert.equal(groupOf(new KeyGroups('all *'), key), 'all');
 });
 
-scaledTest("a group's keys have its slot, and others keep theirs or get the one beside it", () => {
+scaledTest("a group's keys have its slot, and others keep theirs or get the one beside it", async () => {
   const word = (letters: string, minLength: number, maxLength: number) =>
     fc.array(fc.constantFrom(...letters), { minLength, maxLength }).map((x) => x.join(''));
   const prefixes = (first: string) =>
@@ -74,7 +74,7 @@ scaledTest("a group's keys have its slot, and others keep theirs or get the one 
         assert.equal(groups.slotOfBytes(Buffer.from(`{${key}${behind}`, 'latin1'), 1, 1 + key.length), slot);
     }
   });
-  fc.assert(property, { numRuns: runs(1000) });
+  await fc.assert(property, { numRuns: runs(1000) });
 });
 
 test('repeated lines add up, and their order says nothing', () => {

@@ -2,7 +2,7 @@
 /** Layouts: canonical bytes, refusal of what cannot be, and one winner of two that were committed at once. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, TruncatedError } from '../base/bytes.ts';
 import {
   compareLayouts,
@@ -41,17 +41,17 @@ const layout: fc.Arbitrary<Layout> = fc
     fc.uniqueArray(member, { selector: (m) => m.id, minLength: 1, maxLength: 8 }),
     fc.integer({ min: 0, max: 6 }),
     fc.integer({ min: 1, max: 1e6 }),
-    fc.infiniteStream(fc.nat()),
+    fc.iterator(fc.nat(), { minLength: Number.POSITIVE_INFINITY }),
   )
   .map(([members, bits, version, owners]) => ({
     version,
     partitions: 2 ** bits,
     members: members.sort((a, b) => (a.id < b.id ? -1 : 1)),
-    owners: Array.from({ length: 2 ** bits }, () => owners.next().value % members.length),
+    owners: Array.from({ length: 2 ** bits }, () => owners.next().value! % members.length),
   }));
 
-test('a layout survives its bytes, and equal layouts have equal hashes', () => {
-  fc.assert(
+test('a layout survives its bytes, and equal layouts have equal hashes', async () => {
+  await fc.assert(
     fc.property(layout, (l) => {
       const copy = layoutFromBytes(layoutBytes(l));
       assert.deepEqual(copy, l);
@@ -60,8 +60,8 @@ test('a layout survives its bytes, and equal layouts have equal hashes', () => {
   );
 });
 
-test('bytes cut short or damaged never pass for something else than a checked layout', () => {
-  fc.assert(
+test('bytes cut short or damaged never pass for something else than a checked layout', async () => {
+  await fc.assert(
     fc.property(layout, fc.nat(), fc.nat({ max: 255 }), (l, at, value) => {
       const bytes = layoutBytes(l);
       assert.throws(() => layoutFromBytes(bytes.subarray(0, at % bytes.length)), isRefusal);
@@ -82,8 +82,8 @@ function isRefusal(error: unknown): boolean {
   return error instanceof TruncatedError || error instanceof LayoutError;
 }
 
-test('of several layouts everybody keeps the same one, in whatever order they come', () => {
-  fc.assert(
+test('of several layouts everybody keeps the same one, in whatever order they come', async () => {
+  await fc.assert(
     fc.property(fc.array(layout, { minLength: 2, maxLength: 6 }), (layouts) => {
       const names = layouts.map((l, i) => layoutName({ ...l, version: 1 + (i % 2) }));
       const winner = (order: typeof names) => order.reduce((a, b) => (compareLayouts(a, b) >= 0 ? a : b));

@@ -2,7 +2,6 @@
  * Computes which tokens and replicas a new layout would move, so that an operator can review the change before
  * committing it (Dynamo paper, 4.8.1).
  */
-import { getOrAdd } from '../base/lists.ts';
 import { balance, IMBALANCE_LIMIT } from './balance.ts';
 import { type Layout, LayoutError } from './layout.ts';
 import { Preferences } from './preference.ts';
@@ -42,7 +41,7 @@ export function plan(old: Layout | null, next: Layout, n: number): Plan {
   const after = new Preferences(next);
   const nodes = new Map<string, { -readonly [K in keyof NodePlan]: NodePlan[K] }>();
   const node = (id: string) =>
-    getOrAdd(nodes, id, () => {
+    nodes.getOrInsertComputed(id, () => {
       const was = old?.members.some((m) => m.id === id) ?? false;
       const is = next.members.some((m) => m.id === id);
       const change: NodePlan['change'] = was && is ? 'stays' : is ? 'joins' : 'leaves';

@@ -2,15 +2,15 @@
 /** Places: a slot's keys lie together, slots follow one another, and every place is an exact number. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from './position.ts';
 import { SLOTS, slotOf } from './slots.ts';
 
 const slot = fc.oneof(fc.constantFrom(0, 1, SLOTS - 2, SLOTS - 1), fc.integer({ min: 0, max: SLOTS - 1 }));
 const key = fc.uint8Array({ maxLength: 30 }).map((b) => Buffer.from(b).latin1Slice());
 
-test('a place lies within its slot and within all places', () => {
-  fc.assert(
+test('a place lies within its slot and within all places', async () => {
+  await fc.assert(
     fc.property(slot, key, (s, k) => {
       const pos = positionOf(s, k);
       assert.ok(Number.isSafeInteger(pos) && pos >= 0 && pos < POSITIONS);
@@ -21,8 +21,8 @@ test('a place lies within its slot and within all places', () => {
   );
 });
 
-test('places of a lower slot come before those of a higher one', () => {
-  fc.assert(
+test('places of a lower slot come before those of a higher one', async () => {
+  await fc.assert(
     fc.property(slot, slot, key, key, (a, b, k, l) => {
       if (a === b) return;
       assert.equal(positionOf(a, k) < positionOf(b, l), a < b);

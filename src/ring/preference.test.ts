@@ -2,7 +2,7 @@
 /** Preference lists: every member once, distinct hosts first, then distinct zones, by the walk of the ring. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { hash52 } from '../base/hash.ts';
 import type { Layout, Member } from './layout.ts';
 import { Preferences } from './preference.ts';
@@ -21,14 +21,14 @@ const layout: fc.Arbitrary<Layout> = fc
       size: 'max',
     }),
     fc.integer({ min: 0, max: 6 }),
-    fc.infiniteStream(fc.nat()),
+    fc.iterator(fc.nat(), { minLength: Number.POSITIVE_INFINITY }),
   )
   .map(([shapes, bits, stream]) => {
     // a host stands in one zone
     const members = shapes.map(([host, zone, weight], i) => member(i, `${zone}/${host}`, `z${zone}`, weight));
     if (members.every((m) => m.weight === 0)) members[0] = { ...members[0], weight: 1 };
     const weighted = members.flatMap((m, i) => (m.weight > 0 ? [i] : []));
-    const owners = Array.from({ length: 2 ** bits }, () => weighted[stream.next().value % weighted.length]);
+    const owners = Array.from({ length: 2 ** bits }, () => weighted[stream.next().value! % weighted.length]);
     return { version: 1, partitions: 2 ** bits, members, owners };
   });
 
@@ -54,8 +54,8 @@ function plainList(l: Layout, p: number): number[] {
   return [...list, ...l.members.flatMap((m, i) => (m.weight === 0 ? [i] : []))];
 }
 
-test('lists are what the definition says', () => {
-  fc.assert(
+test('lists are what the definition says', async () => {
+  await fc.assert(
     fc.property(layout, (l) => {
       const preferences = new Preferences(l);
       for (let p = 0; p < l.partitions; p++) assert.deepEqual(preferences.list(p), plainList(l, p));
@@ -64,8 +64,8 @@ test('lists are what the definition says', () => {
   );
 });
 
-test('home replicas: the first N of the list, distinct members, hosts and zones as far as there are', () => {
-  fc.assert(
+test('home replicas: the first N of the list, distinct members, hosts and zones as far as there are', async () => {
+  await fc.assert(
     fc.property(layout, fc.integer({ min: 1, max: 5 }), (l, n) => {
       const preferences = new Preferences(l);
       const weighted = l.members.filter((m) => m.weight > 0);

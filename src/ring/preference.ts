@@ -10,7 +10,6 @@
  * token, starting at a different one for each partition. Members of weight 0 come last and are never home replicas.
  */
 import { assert } from '../base/assert.ts';
-import { getOrAdd } from '../base/lists.ts';
 import type { Layout, Member } from './layout.ts';
 
 /** The members' hosts and zones as small integers, which keeps the many thousands of ring walks fast. */
@@ -56,7 +55,7 @@ export function ringShape(members: readonly Member[], ownsTokens: readonly boole
 }
 
 function numberOf(numbers: Map<string, number>, name: string): number {
-  return getOrAdd(numbers, name, () => numbers.size);
+  return numbers.getOrInsertComputed(name, () => numbers.size);
 }
 
 /**
@@ -190,7 +189,7 @@ export class Preferences {
 
   /** Returns the home replicas: the first `n` members of the list, or fewer if fewer members have a weight. */
   homes(partition: number, n: number): readonly number[] {
-    const lists = getOrAdd(this.homeLists, n, () => new Array(this.layout.partitions));
+    const lists = this.homeLists.getOrInsertComputed(n, () => new Array(this.layout.partitions));
     return (lists[partition] ??= this.walkFor(partition, this.replicas(n)));
   }
 

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import calculateSlot from 'cluster-key-slot';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { SLOTS, slotOf, slotOfBytes } from './slots.ts';
 
 /** Both forms, the second at some place inside a larger buffer. */
@@ -52,12 +52,12 @@ function beginsWithEmptyTag(key: readonly number[]): boolean {
   return open >= 0 && key[open + 1] === 0x7d;
 }
 
-test('any bytes, braces among them often', () => {
+test('any bytes, braces among them often', async () => {
   const byte = fc.oneof(
     { weight: 3, arbitrary: fc.integer({ min: 0, max: 255 }) },
     { weight: 2, arbitrary: fc.constantFrom(0x7b, 0x7d) },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(byte, { maxLength: 40 }), (bytes) => {
       fc.pre(!beginsWithEmptyTag(bytes));
       check(Buffer.from(bytes));

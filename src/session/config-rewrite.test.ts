@@ -1,7 +1,7 @@
 // @isolation simulated
 /** `CONFIG REWRITE` followed by a restart changes no setting and no user, wherever they were declared. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { CommandTable } from '../commands/core/table.ts';
 import { COMMANDS } from '../commands/index.ts';
 import { Config, parseConfigText } from '../config/config.ts';
@@ -131,8 +131,8 @@ const history = fc
     });
   });
 
-scaledTest('a rewrite and a restart change no setting and no user', () => {
-  fc.assert(
+scaledTest('a rewrite and a restart change no setting and no user', async () => {
+  await fc.assert(
     fc.property(history, ({ sources, settings, userChanges }) => {
       assertSurvives(sources, ({ config, users }) => {
         for (const setting of settings) config.set([setting]);

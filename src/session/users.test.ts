@@ -2,7 +2,7 @@
 /** Rules and what follows from them: told again they make the same user, whatever they were. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { denialOf } from '../commands/core/acl-check.ts';
 import { CommandTable } from '../commands/core/table.ts';
 import { COMMANDS } from '../commands/index.ts';
@@ -59,8 +59,8 @@ const rule = fc.oneof(
   fc.constantFrom('+select|0', '+select|1', '+debug|object', '>secret', '>other'),
 );
 
-test('what is told of a user makes the same user', () => {
-  fc.assert(
+test('what is told of a user makes the same user', async () => {
+  await fc.assert(
     fc.property(fc.array(rule, { maxLength: 12 }), fc.array(rule, { maxLength: 6 }), (own, inside) => {
       const users = usersOf();
       // one that makes no sense behind others changes nothing

@@ -4,7 +4,7 @@
  * its twin must give the same replies, write the same records, hold the same states and have the same side effects.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteWriter } from '../base/bytes.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import { KeyState } from '../crdt/state/state.ts';

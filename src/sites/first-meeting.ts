@@ -132,7 +132,7 @@ export class FirstMeeting {
     const { store } = this.deps;
     const { keys } = store;
     const isEndangered = (e: Entry) => isVoid(e, e.hlc, floor);
-    for (let from = '', needed = withoutLeaves(place); ; ) {
+    for (let from = '', needed = withoutLeaves(place); ;) {
       await loadKey(store, needed);
       const o = keys.shard(place.db, place.slot).peek(place.key);
       if (o === undefined || !keys.isLive(o)) return false;

@@ -16,7 +16,7 @@
  */
 import { assert } from '../base/assert.ts';
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
-import { getOrAdd, pushAt } from '../base/lists.ts';
+import { pushAt } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
@@ -92,7 +92,7 @@ export class Resync {
     for (const site of this.sites.values()) {
       if (!this.handingOver.has(site)) void this.handOver(site);
       for (const node of site.nodes) {
-        const turn = getOrAdd(this.turns, node, () => ({ next: 0, nextRound: now + ROUND_MS }));
+        const turn = this.turns.getOrInsertComputed(node, () => ({ next: 0, nextRound: now + ROUND_MS }));
         if (now < turn.next) continue;
         const isRound = now >= turn.nextRound;
         if (isRound) turn.nextRound = now + ROUND_MS;

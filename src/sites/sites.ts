@@ -8,7 +8,7 @@
  */
 
 import { failToKeep, ReplyError } from '../base/errors.ts';
-import { getOrAdd, minOf } from '../base/lists.ts';
+import { minOf } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import type { Link } from '../cluster/bus/link.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
@@ -302,7 +302,7 @@ export class Sites implements OtherSites {
   private async sendList(peer: Peer): Promise<void> {
     const { cluster, clock } = this.deps;
     const { version } = this.list;
-    const state = getOrAdd(this.listDeliveries, peer.link!, () => ({ version: -1, next: 0 }));
+    const state = this.listDeliveries.getOrInsertComputed(peer.link!, () => ({ version: -1, next: 0 }));
     state.next = Number.POSITIVE_INFINITY;
     try {
       await cluster.rpc.call(peer, TELL_SITES, (w) => this.list.write(w), MEMBER_MS);

@@ -96,7 +96,7 @@ async function addPartition(store: Store, digest: Digest, name: number, db: Data
   if (!shard.complete) {
     const { first, span } = partitionRange(p, keys.partitions);
     const end = first + span;
-    for (let from = first; from < end; ) {
+    for (let from = first; from < end;) {
       const { rows, next } = await readRange(engine, db.index, from, end, RANGE_PAGE_ROWS.value);
       for (const row of store.damage.withoutDeletedRows(rows)) {
         if (seen.has(row.key)) continue;

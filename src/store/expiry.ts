@@ -124,7 +124,7 @@ export class Expiry {
   private async removeDue(): Promise<void> {
     this.slicingSince = this.clock.monotonic();
     try {
-      for (const { stats } = this.keys; ; ) {
+      for (const { stats } = this.keys; ;) {
         const { expired, expiredFields } = stats;
         const hasMore = this.removeSlice();
         stats.expiredActively += stats.expired - expired;
@@ -314,7 +314,7 @@ export class Expiry {
   /** Removes all expired parts of a key that belongs to a key group. The key must be completely in memory. */
   removeNow(place: KeyPlace): void {
     const { keys } = this;
-    for (let events = -1; events !== keys.stats.events && this.isDue(place); ) {
+    for (let events = -1; events !== keys.stats.events && this.isDue(place);) {
       events = keys.stats.events;
       this.removeLogged(place.db, keys.shard(place.db, place.slot).get(place.key)!);
     }

@@ -76,7 +76,7 @@ export async function* pagesOfNames({ engine, keys }: StoreView, move: KeyMove) 
   const ranges = move.sourceSlots?.map((slot) => [slot, slot + 1].map(firstPositionOfSlot)) ?? [[0, POSITIONS]];
   for (const db of (await engine.isEmpty()) ? [] : keys.databases)
     for (const [from, end] of ranges)
-      for (let at = from; at < end; ) {
+      for (let at = from; at < end;) {
         const page = await engine.rowNames(db.index, at, end, PAGE_NAMES.value);
         at = PAGE_NAMES.isReachedBy(page.length) ? page[page.length - 1].pos + 1 : end;
         yield { db, page, isLast: at >= end };

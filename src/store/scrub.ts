@@ -109,7 +109,7 @@ export class Scrub {
   private async checkRows(db: Database): Promise<void> {
     const { engine, damage } = this.store;
     const task = this.store.scheduler.tasks.scrub;
-    for (let at = 0; at < POSITIONS && !this.stopped && damage.fileDamage === null; ) {
+    for (let at = 0; at < POSITIONS && !this.stopped && damage.fileDamage === null;) {
       const most = task.pieceOf(SCRUB_PAGE_ROWS.value);
       const { rows, next } = await task.runPiece(() => readRange(engine, db.index, at, POSITIONS, most));
       for (const row of rows) {

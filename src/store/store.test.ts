@@ -6,7 +6,7 @@
  */
 
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { CLOCK_LEASE_MS, CLOCK_SPARE_MS, MAX_CLOCK_DRIFT_MS } from '../base/limits.ts';
 import { addLongDouble, formatLongDouble, parseLongDouble } from '../base/longdouble.ts';
@@ -246,7 +246,7 @@ scaledTest(
   'the fast paths make what the general rules make: the journal, replayed event by event, gives the same states',
   async () => {
     await fc.assert(
-      fc.asyncProperty(ops, async (list) => {
+      fc.property(ops, async (list) => {
         const time = new VirtualTime();
         const store = await open(new MemoryEngine(), time, { sole: false });
         const states = new Map<string, KeyState>();
@@ -285,7 +285,7 @@ scaledTest(
 
 scaledTest('a crash at any moment, with any part of the journal checkpointed, shows the same keys', async () => {
   await fc.assert(
-    fc.asyncProperty(ops, ops, fc.boolean(), async (before, after, sole) => {
+    fc.property(ops, ops, fc.boolean(), async (before, after, sole) => {
       const time = new VirtualTime();
       const engine = new MemoryEngine();
       const first = await open(engine, time, { sole });
@@ -319,7 +319,7 @@ const cloneEngine = (engine: MemoryEngine) => copyAfterCrash(engine, new MemoryE
 
 scaledTest('keys that leave memory come back as they were', async () => {
   await fc.assert(
-    fc.asyncProperty(ops, async (list) => {
+    fc.property(ops, async (list) => {
       const time = new VirtualTime();
       const store = await open(new MemoryEngine(), time);
       const driver = new Driver(store, time);
@@ -345,7 +345,7 @@ scaledTest('keys that leave memory come back as they were', async () => {
 
 scaledTest('a reload takes everything out of memory at once, and shows what was there', async () => {
   await fc.assert(
-    fc.asyncProperty(ops, async (list) => {
+    fc.property(ops, async (list) => {
       const time = new VirtualTime();
       const store = await open(new MemoryEngine(), time);
       const driver = new Driver(store, time);
@@ -367,7 +367,7 @@ scaledTest('a reload takes everything out of memory at once, and shows what was 
 
 scaledTest('the direct row codec and the general one agree to the byte', async () => {
   await fc.assert(
-    fc.asyncProperty(ops, async (list) => {
+    fc.property(ops, async (list) => {
       const time = new VirtualTime();
       const store = await open(new MemoryEngine(), time);
       await new Driver(store, time).run(list);

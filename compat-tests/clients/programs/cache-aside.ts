@@ -28,7 +28,7 @@ class Cache {
 
   async product(id: number): Promise<Product> {
     const key = `product:${id}`;
-    for (const deadline = Date.now() + DEADLINE_MS; Date.now() < deadline; ) {
+    for (const deadline = Date.now() + DEADLINE_MS; Date.now() < deadline;) {
       const cached = await this.client.get(key);
       if (cached !== null) return JSON.parse(cached) as Product;
       const token = randomUUID();

@@ -59,7 +59,7 @@ async function shrunk(pair: Pair, seed: number, commands: Buffer[][], kept: Kept
   };
   if (!(await differs(commands))) return undefined;
   for (let run = Math.max(1, smallest.length >> 1); run >= 1; run >>= 1) {
-    for (let at = 0; at < smallest.length - 1 && tries < MAX_TRIES; ) {
+    for (let at = 0; at < smallest.length - 1 && tries < MAX_TRIES;) {
       const candidate = [...smallest.slice(0, at), ...smallest.slice(at + run)];
       if (candidate.length === 0 || !(await differs(candidate))) at += run;
     }

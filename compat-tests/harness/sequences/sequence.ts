@@ -232,7 +232,7 @@ export function untilOk(...lines: string[]): Step {
     connection: MAIN,
     run: async (connection) => {
       connection.write(Buffer.concat(lines.map((line) => encodeCommand(words(line)))));
-      for (let all = ''; ; ) {
+      for (let all = ''; ;) {
         const reply = await connection.next();
         all += reply;
         if (reply === '+OK\r\n' || /^[-<]/.test(reply)) return all;

@@ -79,7 +79,7 @@ export class ToolConnection {
       returnError: (error: Error) => this.waiting.shift()?.reject(error),
       returnFatalError: (error: Error) => this.socket.destroy(error),
     });
-    socket.on('data', (data) => {
+    socket.on('data', (data: Buffer) => {
       this.silentSince = performance.now();
       if (this.waiting.length > this.probes) ToolConnection.workedAt = this.silentSince;
       parser.execute(data);

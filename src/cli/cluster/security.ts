@@ -3,7 +3,6 @@
  * got (docs/SECURITY.md#changes-node-by-node). Such a change is a warning until it is finished, so it never holds up a
  * rolling restart.
  */
-import { groupBy } from '../../base/lists.ts';
 import { duration, type Problem } from '../../status/health.ts';
 import { addressesOf, type MemberInfo } from './settings.ts';
 import type { NodeStatus } from './status-model.ts';
@@ -85,7 +84,7 @@ function renewalFindings({ address, info }: MemberInfo): Problem[] {
 }
 
 function issuerFindings(reports: readonly MemberInfo[]): Problem[] {
-  const issuers = [...groupBy(reports, ({ info }) => info['tls_certificate_issuer'])].filter(([issuer]) => issuer);
+  const issuers = [...Map.groupBy(reports, ({ info }) => info['tls_certificate_issuer'])].filter(([issuer]) => issuer);
   if (issuers.length < 2) return [];
   const sides = issuers.map(([issuer, side]) => `${issuer} at ${addressesOf(side)}`);
   return [

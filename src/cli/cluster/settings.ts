@@ -2,7 +2,6 @@
  * Finds settings, users and releases that should be equal on all members but differ. Also finds safety settings that
  * cannot have their intended effect, called weak guards (docs/SETTINGS.md).
  */
-import { groupBy } from '../../base/lists.ts';
 import { GUARD_DIRECTIVES } from '../../config/cluster-directives.ts';
 import { quoteWord } from '../../config/config.ts';
 import { clockTime, type Problem } from '../../status/health.ts';
@@ -22,7 +21,7 @@ export const addressesOf = (members: readonly MemberInfo[]) => members.map(({ ad
 
 /** Returns the addresses of the members that have each value, or null if all members have the same value. */
 function sidesOf(members: readonly MemberInfo[], of: (member: MemberInfo) => string): Map<string, string> | null {
-  const sides = [...groupBy(members, of)];
+  const sides = [...Map.groupBy(members, of)];
   return sides.length > 1 ? new Map(sides.map(([value, side]) => [value, addressesOf(side)])) : null;
 }
 

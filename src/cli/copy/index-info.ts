@@ -58,7 +58,7 @@ function option(facts: Facts, name: string, keyword: string, usual = ''): string
 function splitAttribute(attribute: readonly Reply[]): { facts: Facts; flags: string[] } {
   const entries: Reply[] = [];
   const flags: string[] = [];
-  for (let i = 0; i < attribute.length; ) {
+  for (let i = 0; i < attribute.length;) {
     const word = String(attribute[i++]);
     // Valkey writes some flags with underscores, and follows each flag with 0 or 1.
     const flag = word.toUpperCase().replaceAll('_', '');

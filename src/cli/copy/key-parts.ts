@@ -5,7 +5,6 @@
 
 import { ByteReader, type ByteWriter, encode, TruncatedError } from '../../base/bytes.ts';
 import { formatDouble } from '../../base/double.ts';
-import { groupBy } from '../../base/lists.ts';
 import { decodeParts, FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/stream.ts';
 import { HASH, LIST, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { type Element, type Elements, readElements } from '../../rdb/elements.ts';
@@ -92,7 +91,7 @@ function* addAll(type: number, key: string, batch: readonly Element[]): Generato
 
 function* expireFields(key: string, batch: readonly Element[]): Generator<string[]> {
   const timed = batch.filter(({ deadline }) => deadline);
-  for (const [at, fields] of groupBy(timed, ({ deadline }) => deadline))
+  for (const [at, fields] of Map.groupBy(timed, ({ deadline }) => deadline))
     yield ['HPEXPIREAT', key, String(at), 'FIELDS', String(fields.length), ...fields.map(({ name }) => name)];
 }
 

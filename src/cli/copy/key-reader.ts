@@ -165,7 +165,7 @@ export class KeyReader {
         }
         const room = Math.min(VALUES_BYTES, this.pagedBytes);
         const bytesOf = (k: number) => (this.tellsSizes ? sizes[k] : this.assumedBytes);
-        for (let bytes = bytesOf(from); to < keys.length && bytes + bytesOf(to) <= room; ) bytes += bytesOf(to++);
+        for (let bytes = bytesOf(from); to < keys.length && bytes + bytesOf(to) <= room;) bytes += bytesOf(to++);
         const found = await Promise.all(keys.slice(from, to).map((key) => this.value(db, key)));
         this.assumedBytes = Math.max(UNKNOWN_BYTES, maxOf(found.map(({ value }) => value?.length ?? 0)));
         // Reading in pages ends with a transaction, so it must have the connection to itself.

@@ -73,7 +73,7 @@ async function readChunks(call: Call, key: string): Promise<DumpedValue | null> 
   const chunkAt = (cursor: number) => call('BF.SCANDUMP', key, String(cursor)) as Promise<[number, string]>;
   const layers = readHeader((await chunkAt(0))[1]);
   const bits = Buffer.alloc(bytesOf(layers));
-  for (let at = 0; at < bits.length; ) {
+  for (let at = 0; at < bits.length;) {
     const [next, chunk] = await chunkAt(at + 1);
     at += bits.write(chunk, at, 'latin1');
     if (chunk === '' || next !== at + 1) return null;
@@ -152,7 +152,7 @@ export async function* scanPages(call: Call, key: string, type: string, size: Pa
 /** Yields the elements of a list or sorted set in pages, in their order. */
 export async function* rankedPages(call: Call, key: string, type: string, size: PageSize): AsyncGenerator<Element[]> {
   const [name, ...options] = type === 'list' ? ['LRANGE'] : ['ZRANGE', 'WITHSCORES'];
-  for (let at = 0, isFull = true; isFull; ) {
+  for (let at = 0, isFull = true; isFull;) {
     const [words, count] = await size.read<string[]>((n) => call(name, key, String(at), String(at + n - 1), options));
     const page = elementsIn(type, words);
     [at, isFull] = [at + count, page.length === count];
@@ -162,7 +162,7 @@ export async function* rankedPages(call: Call, key: string, type: string, size: 
 
 /** Yields the entries of a stream in pages, up to the id `last`. */
 export async function* streamPages(call: Call, key: string, last: string, size: PageSize) {
-  for (let from = '-'; from !== `(${last}`; ) {
+  for (let from = '-'; from !== `(${last}`;) {
     const [page, count] = await size.read<[string, string[]][]>((n) =>
       call('XRANGE', key, from, last, 'COUNT', `${n}`),
     );

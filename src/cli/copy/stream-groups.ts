@@ -22,7 +22,7 @@ export function idOf(text: Reply): StreamId {
  * Yields a group's pending entries in pages, each as its id, its consumer, its idle time and its count of deliveries.
  */
 export async function* pendingPages(call: Call, key: string, group: string): AsyncGenerator<Reply[][]> {
-  for (let from = '-'; ; ) {
+  for (let from = '-'; ;) {
     const page = (await call('XPENDING', key, group, from, '+', String(PAGE_ENTRIES))) as Reply[][];
     yield page;
     if (page.length < PAGE_ENTRIES) return;

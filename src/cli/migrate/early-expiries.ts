@@ -310,7 +310,7 @@ export class EarlyExpiries {
     for (const [id, suspect] of this.suspects)
       if (suspect.deadline > Date.now() + SKEW_MS || !(await this.mayReplace(suspect))) this.suspects.delete(id);
     try {
-      for (const rest = [...this.suspects.values()]; rest.length > 0; ) {
+      for (const rest = [...this.suspects.values()]; rest.length > 0;) {
         const [server, some] = [await connect(), rest.splice(-KEYS_AT_ONCE)];
         await Promise.all(some.map((place) => this.read(server, place)));
         for (const place of some) this.suspects.delete(idOf(place));

@@ -51,7 +51,7 @@ export class RedisReplica {
   private constructor(socket: net.Socket) {
     this.socket = socket;
     this.input = new ByteStream(this.spool.chunks());
-    socket.on('data', (bytes) => {
+    socket.on('data', (bytes: Buffer) => {
       this.silentAcks = 0;
       this.heardAt = performance.now();
       if (!this.hasSnapshot) ToolConnection.workedAt = this.heardAt;

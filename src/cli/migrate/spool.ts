@@ -32,8 +32,7 @@ export class Spool {
   }
 
   append(bytes: Buffer): void {
-    for (let at = 0; at < bytes.length; )
-      at += fs.writeSync(this.file, bytes, at, bytes.length - at, this.written + at);
+    for (let at = 0; at < bytes.length;) at += fs.writeSync(this.file, bytes, at, bytes.length - at, this.written + at);
     this.written += bytes.length;
     this.wake();
   }

@@ -49,7 +49,7 @@ async function completed(
 async function completeTrims(source: ToolConnection, target: ToolConnection, key: string): Promise<void> {
   const [theirs, own] = (await Promise.all([source, target].map((one) => one.call('XINFO', 'STREAM', key)))).map(pairs);
   const [wanted, done] = [theirs, own].map((info) => Number(info['entries-added']) - Number(info['length']));
-  for (let from = '-', left = wanted - done; left > 0; ) {
+  for (let from = '-', left = wanted - done; left > 0;) {
     const page = await target.call('XRANGE', key, from, String(theirs['last-generated-id']), 'COUNT', PAGE_ENTRIES);
     const ids = (page as string[][]).map(([id]) => id);
     if (ids.length === 0) return;

@@ -119,7 +119,7 @@ class BackupSource {
 
   /** Yields the bytes of a file of the backup, and adds them to `hash`. */
   private async *pieces(name: string, hash?: Hash): AsyncGenerator<Buffer> {
-    for (let at = 0; ; ) {
+    for (let at = 0; ;) {
       const piece = Buffer.from(String(await this.step('READ', name, String(at))), 'latin1');
       if (piece.length === 0) return;
       at += piece.length;

@@ -169,7 +169,7 @@ export class JoinedBackups {
   private async *pages(db: number): AsyncGenerator<Iterable<Copies>> {
     // Each backup has a page of rows that wait to be yielded, and the position at which its next page begins.
     const walks = this.nodes.map(({ engine }) => ({ engine, rows: [] as KeyRow[], next: 0 }));
-    for (let to = 0; to < END; ) {
+    for (let to = 0; to < END;) {
       for (const walk of walks)
         if (walk.next === to) Object.assign(walk, await readRange(walk.engine, db, to, END, PAGE_ROWS));
       to = minOf(walks.map(({ next }) => next));

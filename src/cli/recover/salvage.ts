@@ -301,7 +301,7 @@ export class Salvage {
 
   private async *partition(db: Database, n: number, p: number): AsyncGenerator<PinnedKey> {
     const names = await this.namesIn(db, p);
-    for (let i = 0; i < names.length; ) {
+    for (let i = 0; i < names.length;) {
       const next = names.slice(i, i + LOAD_KEYS).map((key) => this.store.placeOf(db, key));
       const places = await firstBatch(this.store, next);
       i += places.length;
@@ -424,7 +424,7 @@ function siblingsOf(o: StoredKey): { counter: boolean; siblings: Sibling[] } {
 }
 
 function* batchesOf(items: Items, first: number, deadline: number, deadlines: Items | null): Generator<SalvagedItem[]> {
-  for (let rank = first; rank < items.size; ) {
+  for (let rank = first; rank < items.size;) {
     const batch: SalvagedItem[] = [];
     let bytes = 0;
     items.leaves.walk(rank, 1, (head) => {

@@ -354,7 +354,7 @@ function skipArray(r: ByteReader): void {
 
 /** Skips a module's data. Returns how many strings it has. */
 function skipModule(r: ByteReader): number {
-  for (let strings = 0; ; ) {
+  for (let strings = 0; ;) {
     const what = Number(readNumber(r));
     if (what === ELEMENT.end) return strings;
     if (what === ELEMENT.signed || what === ELEMENT.unsigned) readNumber(r);

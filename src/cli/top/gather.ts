@@ -4,7 +4,7 @@
  * Each node measures its own keys (`DYNAMO TOP`), and this file adds up the results. `notes` lists what is missing or
  * estimated.
  */
-import { getOrAdd, maxOf, pushAll, sumOf } from '../../base/lists.ts';
+import { maxOf, pushAll, sumOf } from '../../base/lists.ts';
 import { MAX_ROWS } from '../../services/stats/top-limits.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { type Fields, pairs } from '../client/node-options.ts';
@@ -141,7 +141,7 @@ function hotKeysOf(parts: readonly Part[], count: number): HotKeys {
   for (const { node, row } of told.sort((a, b) => Number(b.row[2]) - Number(a.row[2]))) {
     const [db, key, calls, us, bytes] = row as [number, string, number, number, number];
     const uncounted = { db, key, calls: 0, cpuMicroseconds: 0, netBytes: 0, address: node.address };
-    const hot = getOrAdd(keys, `${db}:${key}`, () => uncounted);
+    const hot = keys.getOrInsertComputed(`${db}:${key}`, () => uncounted);
     hot.calls += calls;
     hot.cpuMicroseconds += us;
     hot.netBytes += bytes;
@@ -173,7 +173,7 @@ function sizesOf(parts: readonly Part[], count: number): Sizes {
     add(all, totals);
     if (scale === 0) all.keys += unmeasured;
     for (const [prefix, ...sums] of fields['prefixes'] as [string, ...number[]][]) {
-      const total = getOrAdd(prefixes, prefix, () => ({ prefix, keys: 0, bytes: 0, memoryBytes: 0 }));
+      const total = prefixes.getOrInsertComputed(prefix, () => ({ prefix, keys: 0, bytes: 0, memoryBytes: 0 }));
       add(total, sums);
     }
   }

@@ -54,7 +54,7 @@ class Choppy implements Transport {
     const pour = () => {
       pouring = false;
       const bytes = Buffer.concat(queue.splice(0));
-      for (let at = 0; at < bytes.length && !closed; ) {
+      for (let at = 0; at < bytes.length && !closed;) {
         const n = Math.min(bytes.length - at, 1 + random.int(random.int(2) === 0 ? 9 : 5000));
         const shared = Buffer.concat([Buffer.alloc(3), bytes.subarray(at, at + n)]);
         at += n;

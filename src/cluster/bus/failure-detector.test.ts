@@ -2,7 +2,7 @@
 /** Tests the failure detector: when a peer counts as failed, how long timeouts are, and how often a peer is retried. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   DOWN_AFTER_MS,
   FailureDetector,
@@ -82,9 +82,9 @@ test('waits follow the latency, within their bounds, and grow while nothing come
   assert.ok(Math.abs(d.latencyMs(P)! - 305) < 5);
 });
 
-test('any history of answers: the wait is bounded and the hedge is not after it', () => {
+test('any history of answers: the wait is bounded and the hedge is not after it', async () => {
   const latency = fc.double({ min: 0, max: 1e5, noNaN: true });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.option(latency), { size: 'max', maxLength: 60 }), (history) => {
       const d = detector();
       history.forEach((ms, i) => {

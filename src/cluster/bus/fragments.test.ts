@@ -2,7 +2,7 @@
 /** Tests that messages split into parts are all reassembled, in order within each lane, whatever the size of a part. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
 import { Fragmenter, KIND_PART, MessageWriter, Reassembler } from './fragments.ts';
@@ -42,12 +42,12 @@ function carry(outgoing: Fragmenter): Sent[] {
   return got;
 }
 
-test('every message comes whole, and those of a lane in their order', () => {
+test('every message comes whole, and those of a lane in their order', async () => {
   const message = fc.record({
     kind: fc.constantFrom(REPLICATE, RETURN, STATES, 200),
     text: fc.string({ maxLength: 5 * PART }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(message, { maxLength: 30 }), (messages) => {
       const outgoing = new Fragmenter(PART);
       const sent = messages.map(({ kind, text }) => ({ kind, text: Buffer.from(text).latin1Slice() }));
@@ -79,9 +79,9 @@ test('the headers of a stable message may change for its next attempt while the 
   );
 });
 
-test('a message that refers to some of its contents arrives as one', () => {
+test('a message that refers to some of its contents arrives as one', async () => {
   const pieces = fc.array(fc.string({ minLength: 1, maxLength: 3 * PART }), { minLength: 1 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(pieces), (messages) => {
       const outgoing = new Fragmenter(PART);
       const send: Link['send'] = (kind, buf, start, end, _, later) => {

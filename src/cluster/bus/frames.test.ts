@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FRAME_HEADER_BYTES, FrameReader, MAX_UNPROVEN_FRAME_BYTES, writeFrame } from './frames.ts';
 
 type Frame = [kind: number, payload: string];
@@ -42,8 +42,8 @@ function encode(frames: [number, Uint8Array][]): Buffer {
   return out;
 }
 
-test('frames come out as they went in, through every split', () => {
-  fc.assert(
+test('frames come out as they went in, through every split', async () => {
+  await fc.assert(
     fc.property(fc.array(frame, { maxLength: 20 }), fc.array(fc.nat(), { maxLength: 30 }), (frames, cuts) => {
       const { frames: got, reader } = collect(4096);
       assert.ok(feed(reader, encode(frames), cuts));
@@ -65,8 +65,8 @@ test('byte by byte', () => {
   assert.ok(got.every(([kind, p], i) => kind === i && p.length === i * i * 2));
 });
 
-test('any bytes at all: the same outcome however they are cut, and no more memory than came in', () => {
-  fc.assert(
+test('any bytes at all: the same outcome however they are cut, and no more memory than came in', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 400 }), fc.array(fc.nat(), { maxLength: 20 }), (bytes, cuts) => {
       const whole = collect(64);
       const parts = collect(64);

@@ -2,7 +2,7 @@
 /** Tests the handshake's state machine: which pairs of nodes are authenticated, and each way of being refused. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { KIND_HELLO } from '../../base/bus-hello.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import {
@@ -181,11 +181,11 @@ test('what a later version adds to its hello is covered and otherwise left alone
   assert.equal(key.length, 32);
 });
 
-test('anything else is refused and never proven', () => {
+test('anything else is refused and never proven', async () => {
   const bytes = fc.uint8Array({ maxLength: 200 }).map((b) => Buffer.from(b));
   const cut = fc.nat({ max: 200 }).map((n) => end('dial', 3).start().payload.subarray(0, n));
   const frames = fc.array(fc.record({ kind: fc.nat({ max: 20 }), payload: fc.oneof(bytes, cut) }), { maxLength: 5 });
-  fc.assert(
+  await fc.assert(
     fc.property(frames, fc.constantFrom<Role>('dial', 'accept'), fc.boolean(), (stream, role, after) => {
       const me = end(role, 2);
       if (after) give(me, { kind: KIND_HELLO, payload: encodeHello([1, 1], random.bytes(32), helloOf(9)) });

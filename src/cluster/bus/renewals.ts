@@ -6,7 +6,6 @@
  * two renewals of one link then never cross. The other end asks for a renewal with a RENEW frame. A link whose renewal
  * fails stays as it is, and the renewal is retried.
  */
-import { getOrAdd } from '../../base/lists.ts';
 import type { Timer, Timers } from '../../ports/clock.ts';
 import type { Complaints } from './complaints.ts';
 import type { Credentials } from './credentials.ts';
@@ -115,7 +114,7 @@ export class Renewals {
   }
 
   private renewalOf(link: Wire): Renewal {
-    return getOrAdd(this.byLink, link, () => new Renewal(link));
+    return this.byLink.getOrInsertComputed(link, () => new Renewal(link));
   }
 
   /** Returns the renewal whose current attempt this is, or undefined if the attempt is obsolete. */

@@ -4,7 +4,7 @@
  * `TruncatedError`.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { MessageWriter, PART_BYTES } from '../bus/fragments.ts';
@@ -96,7 +96,7 @@ function testForm<T>(
   write: (w: ByteWriter, value: T) => void,
   read: (r: ByteReader) => T,
 ): void {
-  scaledTest(`a ${name} is read as it was written, and not if its end is missing`, () => {
+  scaledTest(`a ${name} is read as it was written, and not if its end is missing`, async () => {
     const property = fc.property(values, fc.nat(), (value, cut) => {
       const all = encode(write, value);
       const r = new ByteReader(all);
@@ -105,10 +105,10 @@ function testForm<T>(
       for (const end of [cut % all.length, all.length - 1])
         assert.throws(() => read(new ByteReader(all, 0, end)), TruncatedError);
     });
-    fc.assert(property, { numRuns: runs(1500) });
+    await fc.assert(property, { numRuns: runs(1500) });
   });
 
-  scaledTest(`a ${name} with wrong bytes is refused, or is another ${name}`, () => {
+  scaledTest(`a ${name} with wrong bytes is refused, or is another ${name}`, async () => {
     const property = fc.property(values, fc.nat(), bytes(9), (value, at, wrong) => {
       const all = encode(write, value);
       wrong.copy(all, at % all.length);
@@ -121,7 +121,7 @@ function testForm<T>(
       }
       assert.deepEqual(read(new ByteReader(encode(write, other))), other);
     });
-    fc.assert(property, { numRuns: runs(1500) });
+    await fc.assert(property, { numRuns: runs(1500) });
   });
 }
 

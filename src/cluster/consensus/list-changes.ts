@@ -348,7 +348,7 @@ export class ListChanges {
    */
   step(): void {
     if (this.isStopped) return;
-    for (let before: unknown = null; !this.isBusy && before !== (this.attempt?.step ?? ''); ) {
+    for (let before: unknown = null; !this.isBusy && before !== (this.attempt?.step ?? '');) {
       before = this.attempt?.step ?? '';
       this.stepOnce();
     }

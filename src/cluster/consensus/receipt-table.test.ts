@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 /** Tests that the receipt table never reports a command as absent if the log has ever decided an entry for it. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { withLimits } from '../../sim/faults/limits.ts';
 import { bytesOfReceipts, type Entry, NO_CONFIGURATION, newHead, type Receipt } from './protocol.ts';

@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { CLOCK_TOLERANCE_MS } from '../../base/limits.ts';
 import { agreedOffset } from './clock-vote.ts';
 
@@ -9,7 +9,7 @@ const exactly = (offset: number) => ({ least: offset, most: offset });
 const right = fc.integer({ min: -500, max: 500 });
 const anyClock = fc.oneof(right, fc.integer({ min: -1e11, max: 1e11 }), fc.integer({ min: -5000, max: 5000 }));
 
-test('half of the clocks or fewer move the time nowhere, whatever they show and whoever answers', () => {
+test('half of the clocks or fewer move the time nowhere, whatever they show and whoever answers', async () => {
   const world = fc.integer({ min: 2, max: 5 }).chain((voters) =>
     fc.record({
       voters: fc.constant(voters),
@@ -20,7 +20,7 @@ test('half of the clocks or fewer move the time nowhere, whatever they show and 
       offset: right,
     }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(world, ({ voters, wrong, others, first, answers, offset }) => {
       const clocks = [...wrong, ...others].slice(0, voters);
       const [own, ...rest] = [...clocks.slice(first), ...clocks.slice(0, first)].map(exactly);

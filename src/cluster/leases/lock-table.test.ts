@@ -2,7 +2,7 @@
 /** Tests the lock table: a claim gets all of its keys or none, older claims go first, and no deadlock forms. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { slotOf } from '../../ring/slots.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { Claim, LockTable } from './lock-table.ts';
@@ -90,9 +90,9 @@ test('nodes that lock in any order: every transaction has all its keys at last',
     keys: fc.uniqueArray(fc.constantFrom(...'abcd'), { minLength: 1 }),
   });
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(transaction, { minLength: 2, maxLength: 6 }),
-      fc.infiniteStream(fc.nat()),
+      fc.iterator(fc.nat(), { minLength: Number.POSITIVE_INFINITY }),
       async (list, dice) => {
         // Each key is on a node of its own.
         const nodes = new Map([...'abcd'].map((k) => [k, new LockTable()]));

@@ -2,7 +2,7 @@
 /** Tests that gossip entries merge like a CRDT, that exchanges reach all nodes, and that no departure is forgotten. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { hash52 } from '../../base/hash.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { type Entry, effectiveMark, type Facts, Gossip, type GossipChange, MARKS, mergeEntries } from './gossip.ts';
@@ -34,8 +34,8 @@ const entry = (id: fc.Arbitrary<number>): fc.Arbitrary<Entry> =>
   );
 const same = entry(fc.constant(1));
 
-test('merging is idempotent, commutative and associative, and never goes back', () => {
-  fc.assert(
+test('merging is idempotent, commutative and associative, and never goes back', async () => {
+  await fc.assert(
     fc.property(same, same, same, (a, b, c) => {
       assert.deepEqual(mergeEntries(a, a), a);
       assert.deepEqual(mergeEntries(a, b), mergeEntries(b, a));
@@ -81,9 +81,9 @@ function exchange(a: Gossip, b: Gossip): GossipChange[] {
   return changes;
 }
 
-test('after one exchange both nodes have the same entries, and a second exchange changes nothing', () => {
+test('after one exchange both nodes have the same entries, and a second exchange changes nothing', async () => {
   const states = fc.array(entry(fc.integer({ min: 5, max: 9 })), { maxLength: 8, size: 'max' });
-  fc.assert(
+  await fc.assert(
     fc.property(states, states, (x, y) => {
       const a = node(1);
       const b = node(2);
@@ -102,8 +102,8 @@ test('after one exchange both nodes have the same entries, and a second exchange
   );
 });
 
-test('the saved history is restored, and damaged bytes are refused', () => {
-  fc.assert(
+test('the saved history is restored, and damaged bytes are refused', async () => {
+  await fc.assert(
     fc.property(fc.array(entry(fc.integer({ min: 5, max: 9 }))), fc.nat(), (list, cut) => {
       const a = node(1, ['s1:1', 's2:1']);
       for (const e of list) a.merge(e);

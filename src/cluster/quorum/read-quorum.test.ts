@@ -26,8 +26,7 @@ interface ReadCase {
 }
 
 type ReadEvent =
-  | { node: string; kind: 'reply'; difference?: Difference; holds: boolean }
-  | { node: string; kind: 'failed' | 'hedge' };
+  { node: string; kind: 'reply'; difference?: Difference; holds: boolean } | { node: string; kind: 'failed' | 'hedge' };
 
 function replayRead(c: ReadCase, events: ReadEvent[]) {
   const list = LIST.slice(0, c.members);

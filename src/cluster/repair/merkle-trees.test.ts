@@ -4,7 +4,7 @@
  * unpacked, checkpointed, evicted, reloaded and flushed.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
 import { positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
@@ -182,7 +182,7 @@ const LEAVES_BEFORE_THE_BUILD: Op[] = [
 
 scaledTest('an incrementally updated tree has the same sums as one built from scratch', async () => {
   await fc.assert(
-    fc.asyncProperty(ops, async (list) => {
+    fc.property(ops, async (list) => {
       const time = new VirtualTime();
       const node = await Node.open(time);
       await time.advance(100);

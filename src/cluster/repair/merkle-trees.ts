@@ -481,7 +481,7 @@ export class MerkleTrees {
     const rows: TreeRow[] = [];
     for (const db of this.keys.databases) {
       const shard = db.shards[p];
-      for (let from = first; from < end; ) {
+      for (let from = first; from < end;) {
         const { rows: page, next } = shard.complete ? { rows: [], next: end } : await this.readInTurn(db, from, end);
         for (const row of page) if (!shard.has(row.key)) rows.push(row);
         // The keys in memory are listed with their page, because they may be unloaded before the next page is read.

@@ -302,7 +302,7 @@ export class PartitionTransfer {
         if (differ === null || differ[bucket] === 1) (buckets[bucket] ??= []).push(place);
       }
       const all = buckets.flat();
-      for (let i = 0; i < all.length; ) {
+      for (let i = 0; i < all.length;) {
         const some = all.slice(i, i + task.pieceOf(TRANSFER_KEYS.cap(all.length - i)));
         i += some.length;
         await sendAll(some);

@@ -247,7 +247,7 @@ export class StrayHandoff {
     for (const db of this.keys.databases) {
       const keys = await this.deps.trees.keysOf(db, s.p);
       isAwaited ||= keys.some((key) => frozen!.moves(key) || s.groups.at(s.groups.slotOf(key)) !== null);
-      for (let i = 0; i < keys.length && this.isCurrent(s); ) {
+      for (let i = 0; i < keys.length && this.isCurrent(s);) {
         const some = keys.slice(i, i + this.task.pieceOf(STRAY_KEYS.cap(keys.length - i)));
         i += some.length;
         await this.task.runPiece(() => this.handKeysOver(s, db, some));

@@ -120,7 +120,7 @@ export class TombstoneGc {
     for (let search = nextSearch(); search !== undefined; search ??= nextSearch())
       await this.task.runPiece(async () => {
         const round: PartitionList[] = [];
-        for (let keys = 0; search !== undefined && !CENSUS_KEYS.isReachedBy(keys); ) {
+        for (let keys = 0; search !== undefined && !CENSUS_KEYS.isReachedBy(keys);) {
           const { done, value: found } = await search.lists.next();
           for (let at = 0; at < found.length; at += ROUND_KEYS.value)
             round.push({ p: search.p, list: found.slice(at, at + ROUND_KEYS.cap(found.length - at)) });

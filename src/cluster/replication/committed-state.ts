@@ -26,7 +26,7 @@ export async function whenDecided<T>(
   look: (o: StoredKey | null) => T | undefined,
 ): Promise<T | KeyState> {
   const place = { db, key, slot };
-  for (let tries = 0; ; ) {
+  for (let tries = 0; ;) {
     while (!keys.isKnown(db, key, slot)) await keyCache.load([withoutLeaves(place)]);
     const o = headOf(keys, place);
     const part = look(o);

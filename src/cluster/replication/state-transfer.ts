@@ -16,7 +16,7 @@
 import type { Task } from '../../background/task.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
-import { getOrAdd, sumOf } from '../../base/lists.ts';
+import { sumOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
@@ -193,7 +193,7 @@ export class StateTransfer {
     place: KeyPlace,
     options: { durable?: boolean; replace?: boolean; task?: Task; done?: (ok: boolean) => void } = {},
   ): void {
-    const queue = getOrAdd(this.queues, peer, () => new Queue());
+    const queue = this.queues.getOrInsertComputed(peer, () => new Queue());
     const { durable = false, replace = false, task = null, done = null } = options;
     const name = `${place.db.index}:${place.key}`;
     const known = queue.waitingKeys.get(name);

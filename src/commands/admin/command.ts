@@ -4,7 +4,6 @@
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
-import { getOrAdd } from '../../base/lists.ts';
 import { Argv } from '../../resp/argv.ts';
 import { CATEGORIES } from '../../session/acl-rules.ts';
 import { type CommandContext, type CommandSpec, type KeySpec, withDefaults } from '../core/command.ts';
@@ -95,7 +94,7 @@ function count(c: CommandContext): void {
 const parsed = new WeakMap<CommandSpec, Argument[]>();
 
 function argumentsOf(spec: CommandSpec): Argument[] {
-  return getOrAdd(parsed, spec, () => parseSyntax(spec.syntax, spec.keys?.length ?? 0));
+  return parsed.getOrInsertComputed(spec, () => parseSyntax(spec.syntax, spec.keys?.length ?? 0));
 }
 
 function describeArgument(a: Argument): Reply {

@@ -10,7 +10,6 @@
 import { formatAddress } from '../../base/address.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { BUS_PORT_OFFSET, HIGHEST_PORT } from '../../base/limits.ts';
-import { groupBy } from '../../base/lists.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -163,7 +162,7 @@ function slots(out: ReplyWriter, { server, cluster, asker, ranges }: View): void
  */
 function shards(out: ReplyWriter, { server, cluster, asker, ranges, onlyMaster }: View): void {
   const type = server.config.get('cluster-preferred-endpoint-type');
-  const byNodes = [...groupBy(ranges, ({ nodes }) => nodes.join()).values()];
+  const byNodes = [...Map.groupBy(ranges, ({ nodes }) => nodes.join()).values()];
   const list = byNodes.map((own) => ({ nodes: own[0].nodes, pairs: own.flatMap(({ start, end }) => [start, end]) }));
   const masters = new Set(list.map((s) => s.nodes[0]));
   const others = knownNodes(cluster).filter((id) => !masters.has(id));

@@ -2,7 +2,6 @@
  * Collects one node's view of the ring: the members, what each member owns, and each member's state. `DYNAMO RING` and
  * the status page (`status/ring-page`) show this view.
  */
-import { getOrAdd } from '../../base/lists.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import { type Balance, balance } from '../../ring/balance.ts';
@@ -138,7 +137,7 @@ function together(server: Server, cluster: Cluster, asker: Connection | null): R
   const now = server.clock.monotonic();
   const { ring, membership } = cluster;
   const layout = ring.layout!;
-  const { shares, imbalance } = getOrAdd(balances, layout, () => balance(layout, ring.n));
+  const { shares, imbalance } = balances.getOrInsertComputed(layout, () => balance(layout, ring.n));
   const gaining = new Map<string, number>();
   const moving = ring.movingPartitions();
   for (const p of moving) {

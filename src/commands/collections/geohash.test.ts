@@ -2,7 +2,7 @@
 /** Tests geohashes: known values, the round trip of a position, and that the ranges of a search cover its area. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { distanceWithin, geoDistance, geohash, geoPosition, geoScore, type Position, scoresAround } from './geohash.ts';
 
 const PALERMO: Position = [13.361389, 38.115556];
@@ -17,16 +17,16 @@ test('places that Redis documents', () => {
   assert.equal(geoDistance(geoPosition(geoScore(PALERMO)), geoPosition(geoScore(CATANIA))).toFixed(4), '166274.1516');
 });
 
-test('a score stands for a place within a metre', () => {
-  fc.assert(fc.property(position(85.05), (p) => geoDistance(p, geoPosition(geoScore(p))) < 1));
+test('a score stands for a place within a metre', async () => {
+  await fc.assert(fc.property(position(85.05), (p) => geoDistance(p, geoPosition(geoScore(p))) < 1));
 });
 
 test('as in Redis, what rounds to longitude 180 has a score beyond the map, where no search looks', () => {
   for (const longitude of [180, 179.99999999999997]) assert.equal(geoScore([longitude, 0]), 10133099161583616);
 });
 
-test('all that lies in an area is in one of its ranges, and the ranges do not overlap', () => {
-  fc.assert(
+test('all that lies in an area is in one of its ranges, and the ranges do not overlap', async () => {
+  await fc.assert(
     fc.property(
       position(60),
       fc.tuple(fc.double(), fc.double()),

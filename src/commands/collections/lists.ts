@@ -295,7 +295,7 @@ function visitOutside(items: Items, from: number, to: number): MemberSource {
   const count = from + items.size - to;
   let next = 0;
   return (add) => {
-    for (let goesOn = true; goesOn && next < count; ) {
+    for (let goesOn = true; goesOn && next < count;) {
       const end = next < from ? from : count;
       items.leaves.visit(next < from ? next : to + next - from, 1, (leaf) => {
         goesOn = add(leaf, 0) !== false;

@@ -51,16 +51,7 @@ export type CommandFlag =
 
 /** Flags of a key specification (Redis docs, "Command key specifications"). */
 export type KeyFlag =
-  | 'RO'
-  | 'RW'
-  | 'OW'
-  | 'RM'
-  | 'access'
-  | 'update'
-  | 'insert'
-  | 'delete'
-  | 'not_key'
-  | 'variable_flags';
+  'RO' | 'RW' | 'OW' | 'RM' | 'access' | 'update' | 'insert' | 'delete' | 'not_key' | 'variable_flags';
 
 /**
  * Describes where a command's keys are among its arguments, like a key specification of Redis. `begin` finds the start,

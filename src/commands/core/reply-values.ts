@@ -5,12 +5,7 @@ import type { CommandContext } from './command.ts';
 
 /** A part of a reply. A function writes what plain values can't express, or what is too large to be held at once. */
 export type Reply =
-  | null
-  | string
-  | number
-  | ((out: ReplyWriter) => void)
-  | readonly Reply[]
-  | { readonly [name: string]: Reply };
+  null | string | number | ((out: ReplyWriter) => void) | readonly Reply[] | { readonly [name: string]: Reply };
 
 /** Writes a value to a reply. Whole numbers become integers, and objects become maps in the order of their fields. */
 export function replyValue(out: ReplyWriter, v: Reply): void {

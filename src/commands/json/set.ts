@@ -1,7 +1,6 @@
 /** Implements the JSON commands that write or remove values of any kind. */
 
 import { ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
-import { groupBy } from '../../base/lists.ts';
 import { DOCUMENT, eventClassOf } from '../../crdt/core/kinds.ts';
 import type { Value } from '../../crdt/documents/value.ts';
 import { isNumber } from '../../json/numbers.ts';
@@ -120,7 +119,7 @@ export function jsonDel(c: CommandContext): void {
   const editor = new Editor(c, 1);
   const matches = editor.exists ? outermost(select(editor.document, steps)) : [];
   if (steps.length > 0) {
-    const byParent = groupBy(matches, (value) => value.parent!.prefix);
+    const byParent = Map.groupBy(matches, (value) => value.parent!.prefix);
     for (const members of byParent.values()) editor.remove(members);
     editor.done('json.del');
   } else if (editor.exists) {

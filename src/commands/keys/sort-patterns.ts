@@ -162,7 +162,7 @@ async function fetchValues(
   const fetchField = async (ref: ValueRef) => keep(ref, await ask(server, db, ['HGET', ref.key, ref.field!]));
   // No other command may begin before the present run has ended.
   await null;
-  for (let at = 0; at < refs.length; ) {
+  for (let at = 0; at < refs.length;) {
     const some = refs.slice(at, (at += FETCH_VALUES.cap(refs.length - at)));
     const fields = some.filter(({ field }) => field !== null);
     await Promise.all([fetchStrings(some.filter(({ field }) => field === null)), ...fields.map(fetchField)]);

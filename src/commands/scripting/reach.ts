@@ -7,7 +7,6 @@
  * analysis counts as using any key: an alias of `redis` or its functions, a change of `KEYS`, access to the table of
  * globals, or dynamically loaded code.
  */
-import { getOrAdd } from '../../base/lists.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { KnownScript } from '../../services/scripting/script-store.ts';
 import { ANY_KEY, NAMED_KEYS, type Reach, SIGNALS, widerOf } from '../../session/transaction.ts';
@@ -37,7 +36,7 @@ export function reachOf({ follows, publishes, signal, spec }: Command): Reach {
 }
 
 export function reachOfScript(script: KnownScript, table: CommandTable): Reach {
-  return getOrAdd(known, script, () => reachOfSource(script.source.latin1Slice(), table));
+  return known.getOrInsertComputed(script, () => reachOfSource(script.source.latin1Slice(), table));
 }
 
 export function reachOfSource(source: string, table: CommandTable): Reach {

@@ -256,7 +256,7 @@ function checkRow(reply: Reply[], row: Row, shown: ReadonlySet<string>): void {
 async function readRows(c: SearchClient, command: Word[], batch: number): Promise<Reply[]> {
   if (batch === 0) return ((await c.run(command)) as Reply[]).slice(1);
   const rows: Reply[] = [];
-  for (let next = [...command, 'WITHCURSOR', 'COUNT', String(batch)]; ; ) {
+  for (let next = [...command, 'WITHCURSOR', 'COUNT', String(batch)]; ;) {
     const [[, ...some], id] = (await c.run(next)) as [Reply[], number];
     rows.push(...some);
     assert.ok(id === 0 ? some.length <= batch : some.length === batch);

@@ -66,7 +66,7 @@ export async function deleteDocuments(server: Server, db: Database, id: string, 
   };
   const question: Asked = { ...all, args: ['*', 'NOCONTENT', 'LIMIT', '0', String(FOUND_KEYS)] };
   try {
-    for (let after: string | undefined; ; ) {
+    for (let after: string | undefined; ;) {
       const { hits } = await searches.search(after === undefined ? question : { ...question, after });
       mustBeSame();
       for (let at = 0; at < hits.length; at += DELETED_KEYS) {

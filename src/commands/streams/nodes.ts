@@ -78,7 +78,7 @@ export function entriesInWholeNodes(c: CommandContext, items: Items | null, tota
   if (items === null || most >= total) return most;
   const size = maxEntries(c);
   const start = firstRank(items);
-  for (let n = 0; ; ) {
+  for (let n = 0; ;) {
     const fit = entriesThatFit(c, items, start + n, size);
     // Exact trimming may have removed a part of the first node.
     const entries = fit < size ? fit : n === 0 ? size - (removedCountOf(items) % size) : size;

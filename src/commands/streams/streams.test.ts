@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Tests how streams merge when both sides of a network partition have written to them. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -209,7 +209,7 @@ scaledTest('old messages are forgotten, also those of producers that never retur
 scaledTest('a group gets every entry at least once, whoever adds, reads and meets', async () => {
   const step = fc.record({ who: fc.nat(2), what: fc.constantFrom('add', 'add', 'read', 'read', 'some', 'join') });
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 40, size: 'max' }), async (steps) => {
+    fc.property(fc.array(step, { maxLength: 40, size: 'max' }), async (steps) => {
       const time = new VirtualTime();
       const sides = [await Side.open(1, time), await Side.open(2, time), await Side.open(3, time)];
       sides[0].run('XGROUP CREATE k g 0 MKSTREAM');

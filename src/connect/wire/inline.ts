@@ -12,7 +12,7 @@ function unescaped(text: string): string {
 /** Returns null if a quote is not closed, or is not followed by a space. */
 export function splitInline(line: string): string[] | null {
   const words: string[] = [];
-  for (let at = 0; at < line.length; ) {
+  for (let at = 0; at < line.length;) {
     if (' \t\r\n\v\f'.includes(line[at])) {
       at++;
       continue;

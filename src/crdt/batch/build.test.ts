@@ -4,7 +4,7 @@
  * discarded if a source set changes in between.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -39,12 +39,12 @@ function holds(bulk: BulkItems): KeyState {
   return s;
 }
 
-scaledTest('what is made in slices is what is made at once, and nothing when its sources change', () => {
+scaledTest('what is made in slices is what is made at once, and nothing when its sources change', async () => {
   const size = fc.constantFrom(130, 5000, 12_000);
   const operation = fc.constantFrom(union, intersection, difference);
   // Some of these operand lists contain the same set twice.
   const named = fc.constantFrom([0, 1], [0, 0], [1, 0, 1], [0, 1, 1]);
-  fc.assert(
+  await fc.assert(
     fc.property(size, size, operation, named, fc.nat(8), fc.boolean(), (a, b, operate, which, changeAt, changes) => {
       const both = [make(0, a), make(100, b)];
       const states = which.map((i) => both[i]);

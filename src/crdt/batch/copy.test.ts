@@ -4,7 +4,7 @@
  * copy is finished, even if the source changed meanwhile, and each slice must process a bounded number of items.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
@@ -36,8 +36,8 @@ function large(): KeyState {
   return s;
 }
 
-scaledTest('what has changed since it was copied is copied again', () => {
-  fc.assert(
+scaledTest('what has changed since it was copied is copied again', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.record({ at: fc.nat(12), i: fc.nat(COUNT + 50), gone: fc.boolean() })), (changes) => {
       const s = large();
       const items = s.itemsOf(HASH)!;

@@ -76,7 +76,7 @@ export class SlicedCopy {
 
   /** Copies about `most` items from the leaves that `findUncopied` has queued. Returns true if more leaves remain. */
   step(most: number): boolean {
-    for (let n = 0; n < most && this.uncopied.length > 0; ) {
+    for (let n = 0; n < most && this.uncopied.length > 0;) {
       const leaf = this.uncopied.pop()!;
       n += leaf.count;
       if (leaf.count === 0) continue;

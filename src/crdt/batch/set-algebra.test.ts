@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Tests union, intersection and difference over B+ tree leaves against the same operations on plain sets of names. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
 import { scaled, scaledTest } from '../../sim/effort.ts';
 import { BulkItems } from '../core/bulk-items.ts';
@@ -49,8 +49,8 @@ const OPERATIONS: [SetOperation, (name: string, sets: Made[]) => boolean][] = [
   [difference, (name, [first, ...others]) => first.scores.has(name) && !others.some(({ scores }) => scores.has(name))],
 ];
 
-scaledTest('a walk over several sets finds what they have together', () => {
-  fc.assert(
+scaledTest('a walk over several sets finds what they have together', async () => {
+  await fc.assert(
     fc.property(fc.array(set, { minLength: 1, maxLength: 4 }), fc.boolean(), (list, twice) => {
       const sets = twice ? [...list, list[0]] : list;
       const names = new Set(sets.flatMap(({ scores }) => [...scores.keys()]));

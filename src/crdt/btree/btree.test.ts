@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Tests the B+ tree against a reference model: a plain array that is kept sorted. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { ByteWriter } from '../../base/bytes.ts';
 import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { varied } from '../../sim/world/random.ts';
@@ -116,8 +116,8 @@ class Model {
   }
 }
 
-scaledTest('it does what an array does that is kept in order', () => {
-  fc.assert(
+scaledTest('it does what an array does that is kept in order', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: 'max' }), (steps) => {
       const model = new Model();
       for (const s of steps) {

@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
 import { Entry } from '../core/entry.ts';
 import type { Items } from '../core/items.ts';
@@ -17,9 +17,9 @@ import { isTooDeep, placeBetween, placesAtEnd } from './list.ts';
 const outermost = (items: Items | null, left: boolean) => items?.leaves.leafAtRank(left ? 0 : items.size - 1) ?? null;
 const ACTORS = ['one.....', 'two.....', 'three...'].map(actorNumber);
 
-test('a place is where it was asked for', () => {
+test('a place is where it was asked for', async () => {
   const op = fc.record({ how: fc.constantFrom('left', 'right', 'in', 'in', 'in'), who: fc.nat(2), where: fc.nat(999) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(op, { maxLength: 60, size: 'max' }), fc.boolean(), (ops, fast) => {
       const state = new KeyState();
       const list: string[] = [];
@@ -75,8 +75,8 @@ test('numbers below zero, and of many digits, sort as numbers', () => {
   }
 });
 
-test('the stamp of a push is in its places, read as bytes or as a string', () => {
-  fc.assert(
+test('the stamp of a push is in its places, read as bytes or as a string', async () => {
+  await fc.assert(
     fc.property(fc.maxSafeNat(), fc.boolean(), (timestamp, left) => {
       const [place] = placesAtEnd(null, left, 1, ACTORS[0], timestamp);
       assert.equal(timestampIn(place), timestamp);

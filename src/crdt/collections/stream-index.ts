@@ -180,7 +180,7 @@ export class Group {
     const { byConsumer } = this.index;
     const prefix = prefixOf(this.name);
     const counts = new Map<string, number>();
-    for (let rank = byConsumer.rank(prefix), end = byConsumer.rank(afterPrefix(prefix)); rank < end; ) {
+    for (let rank = byConsumer.rank(prefix), end = byConsumer.rank(afterPrefix(prefix)); rank < end;) {
       const r = ByteReader.latin1(byConsumer.fieldAt(rank)!);
       r.skip(prefix.length);
       const name = r.str();

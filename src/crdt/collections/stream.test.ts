@@ -2,7 +2,7 @@
 /** Tests the encoding of stream ids: encoded ids must sort like (ms, seq) pairs, and none is a prefix of another. */
 
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
 import { sortableDot } from '../../causality/dot.ts';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
@@ -25,8 +25,8 @@ import {
 const u64 = fc.oneof(fc.bigInt({ min: 0n, max: MAX_U64 }), fc.bigInt({ min: 0n, max: 70_000n }));
 const pair = fc.tuple(u64, u64);
 
-scaledTest('ids sort as their numbers do, whatever stands behind them', () => {
-  fc.assert(
+scaledTest('ids sort as their numbers do, whatever stands behind them', async () => {
+  await fc.assert(
     fc.property(pair, pair, (a, b) => {
       const order = a[0] - b[0] || a[1] - b[1];
       const [x, y] = [makeId(...a), makeId(...b)];
@@ -41,8 +41,8 @@ scaledTest('ids sort as their numbers do, whatever stands behind them', () => {
   );
 });
 
-test('the ids before and after one', () => {
-  fc.assert(
+test('the ids before and after one', async () => {
+  await fc.assert(
     fc.property(pair, (a) => {
       const id = makeId(...a);
       const after = idAfter(id);
@@ -54,9 +54,9 @@ test('the ids before and after one', () => {
   assert.equal(idText(idAfter(makeId(1n, MAX_U64))!), '2-0');
 });
 
-test('ids that two nodes make after the same one differ, and each is later than the last', () => {
+test('ids that two nodes make after the same one differ, and each is later than the last', async () => {
   const [a, b] = [actorNumber('actor  a'), actorNumber('actor  b')];
-  fc.assert(
+  await fc.assert(
     fc.property(pair, u64, fc.boolean(), (last, ms, fixed) => {
       const before = makeId(...last);
       const [x, y] = [a, b].map((actor) => generateId(before, ms, fixed, actor));
@@ -69,8 +69,8 @@ test('ids that two nodes make after the same one differ, and each is later than 
   assert.equal(idText(generateId(makeId(5n, 5n), 6n, false, 0)!), '6-0');
 });
 
-test('an entry has the parts that it was made of', () => {
-  fc.assert(
+test('an entry has the parts that it was made of', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.string({ unit: 'binary-ascii', maxLength: 300 }), { maxLength: 200 }), (parts) => {
       assert.deepEqual(decodeParts(encodeParts(parts)), parts);
     }),

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Tests the score index of sorted sets against a reference model: a plain array that is sorted after each change. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
 import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { MemberCursor, membersInRange } from '../batch/set-algebra.ts';
@@ -16,13 +16,13 @@ import { ScoreOrder, ScoreOrderBuilder, scoredField, scoreOrderOf } from './zset
 const ACTOR = actorNumber('one.....');
 const SCORES = [0, -0, 1, -1, 2, 0.5, -0.5, 1e300, -1e300, 5e-324, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY];
 
-scaledTest('members are in the order of their scores, then of their names, with siblings too', () => {
+scaledTest('members are in the order of their scores, then of their names, with siblings too', async () => {
   const op = fc.record({
     name: fc.constantFrom('', 'a', 'a\0', 'ab', 'b', '\xff'),
     score: fc.constantFrom(...SCORES),
     how: fc.constantFrom('set' as const, 'set' as const, 'beside' as const, 'remove' as const),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(op, { maxLength: 40, size: 'max' }), fc.nat(20), (ops, asked) => {
       const state = new KeyState();
       const expected = new Map<string, number>();
@@ -55,9 +55,9 @@ scaledTest('members are in the order of their scores, then of their names, with 
   );
 });
 
-test('a range is visited in the order of its fields, be it most of a set or little', () => {
+test('a range is visited in the order of its fields, be it most of a set or little', async () => {
   const size = fc.integer({ min: 1, max: 900 });
-  fc.assert(
+  await fc.assert(
     fc.property(size, fc.constantFrom(1, 3, 1000), fc.nat(900), fc.nat(900), (n, scores, a, b) => {
       const state = new KeyState();
       const adds = Array.from({ length: n }, (_, i) => {
@@ -71,7 +71,7 @@ test('a range is visited in the order of its fields, be it most of a set or litt
       const found: Item[] = [];
       const run = membersInRange(new MemberCursor(items), from, to);
       // Stop after every 100 members, to check that each call resumes where the previous call stopped.
-      for (let before = -1; found.length > before; ) {
+      for (let before = -1; found.length > before;) {
         before = found.length;
         run(({ buffer, fieldAt, fieldEnd }, num) => {
           found.push({ field: buffer.latin1Slice(fieldAt, fieldEnd), data: '', num });
@@ -84,8 +84,8 @@ test('a range is visited in the order of its fields, be it most of a set or litt
   );
 });
 
-test('an order that is made in slices is the one that is made at once, whatever changes meanwhile', () => {
-  fc.assert(
+test('an order that is made in slices is the one that is made at once, whatever changes meanwhile', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 900 }), fc.nat(9), fc.boolean(), (n, changeAt, changes) => {
       const state = new KeyState();
       const member = (i: number) => ({ field: scoredField(`${i}`), data: '', num: ((i * 7) % 100) - 1, aux: '' });

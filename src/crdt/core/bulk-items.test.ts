@@ -2,7 +2,7 @@
 /** Tests that adding or removing items in bulk gives the same state as adding or removing them one by one. */
 import '../collections/index.ts';
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
@@ -49,8 +49,8 @@ function additions(type: number, count: number, lengths: readonly number[], time
   }));
 }
 
-scaledTest('an event of many items, read or made in one go, is the same as one of single ones', () => {
-  fc.assert(
+scaledTest('an event of many items, read or made in one go, is the same as one of single ones', async () => {
+  await fc.assert(
     fc.property(
       kind,
       fc.integer({ min: 1, max: 3 * BULK_ITEMS.value }),
@@ -90,8 +90,8 @@ scaledTest('an event of many items, read or made in one go, is the same as one o
   );
 });
 
-scaledTest('a state of many items comes back as it was, versions of one field beside each other', () => {
-  fc.assert(
+scaledTest('a state of many items comes back as it was, versions of one field beside each other', async () => {
+  await fc.assert(
     fc.property(
       kind,
       fc.integer({ min: BULK_ITEMS.value - 5, max: 3 * BULK_ITEMS.value }),
@@ -118,9 +118,9 @@ scaledTest('a state of many items comes back as it was, versions of one field be
   );
 });
 
-scaledTest('many that are removed at once leave what is left when they go one by one', () => {
+scaledTest('many that are removed at once leave what is left when they go one by one', async () => {
   const names = fc.uniqueArray(fc.nat(2000), { minLength: BULK_ITEMS.value, maxLength: 1200, size: 'max' });
-  fc.assert(
+  await fc.assert(
     fc.property(kind, fc.nat(1000), names, fc.boolean(), fc.boolean(), (type, n, picked, inOrder, indexed) => {
       const adds = additions(type, n + 1, [0, 15], TIMESTAMP);
       const state = new KeyState();

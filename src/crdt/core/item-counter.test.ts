@@ -4,7 +4,7 @@
  * Afterwards every replica must show the last value that was set, plus every increment that no overwrite saw.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { laterDot } from '../../causality/dot.ts';
 import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
@@ -129,8 +129,8 @@ class History {
   }
 }
 
-scaledTest('what was set last, and every increment that no overwrite saw', () => {
-  fc.assert(
+scaledTest('what was set last, and every increment that no overwrite saw', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 50, size: 'max' }), (steps) => {
       const h = new History();
       for (const s of steps) h.step(s);

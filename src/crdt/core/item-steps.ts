@@ -34,7 +34,7 @@ export class ItemSteps {
     const removals = event.readRemovalCount();
     // A large removal is faster on the bulk path, which works leaf by leaf.
     if (BULK_ITEMS.isReachedBy(removals) && !event.hasAdditions) return false;
-    for (this.count = 0; this.count < removals; ) {
+    for (this.count = 0; this.count < removals;) {
       const { fieldAt, fieldEnd, dotAt } = this.addStep(event.readRemoval(), false);
       const found = buf[fieldAt] === kind ? items.leaves.find(buf, fieldAt, fieldEnd) : null;
       if (found === null || !hasDot(found, buf, dotAt)) return false;

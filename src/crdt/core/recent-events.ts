@@ -120,7 +120,7 @@ export class RecentEvents {
     const found: EventBytes[] = [];
     let bytes = 0;
     for (const w of [this.newer, this.older]) {
-      for (let end = w?.pos ?? 0; end > 0 && !reached.covers(all); ) {
+      for (let end = w?.pos ?? 0; end > 0 && !reached.covers(all);) {
         const { buf, start, end: stop } = eventBefore(w!.buf, end);
         end = start;
         const { actor, to, from } = cursor.open(buf, start, stop);
@@ -181,7 +181,7 @@ export class MissedEvents {
   get removesMoreThanItAdds(): boolean {
     const { buf, pos, end } = this.events;
     let removed = 0;
-    for (const r = new ByteReader(buf, pos, end); !r.done; ) {
+    for (const r = new ByteReader(buf, pos, end); !r.done;) {
       const { removes, removals, adds, bulk } = decodeEvent(r);
       removed += removes.length + (removals?.count ?? 0) - adds.length - (bulk?.count ?? 0);
     }

@@ -90,7 +90,7 @@ export class Part {
 
   get count(): number {
     if (this.knownCount < 0)
-      for (this.knownCount = 0; this.startOf(this.knownCount) < this.text.length; ) this.knownCount++;
+      for (this.knownCount = 0; this.startOf(this.knownCount) < this.text.length;) this.knownCount++;
     return this.knownCount;
   }
 

@@ -2,7 +2,7 @@
 /** Tests that overwriting one execution of a duplicated write also removes the others, in any order of delivery. */
 
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import type { Dot } from '../../causality/dot.ts';
@@ -71,9 +71,9 @@ for (const [name, covers] of [
   ['the second', Context.of(b, 1, 2)],
   ['the last', Context.of(c, 2, 3)],
 ] as const)
-  scaledTest(`a writer that has read ${name} of three runs, and replaces it, replaces all`, () => {
+  scaledTest(`a writer that has read ${name} of three runs, and replaces it, replaces all`, async () => {
     const events = [...RUNS, event(d, 7, { covers, adds: version('w') })];
-    fc.assert(
+    await fc.assert(
       fc.property(anyOrder(events), ([order, joins]) => {
         assert.deepEqual(valuesOf(heard(events, order, joins)), ['w']);
       }),
@@ -81,9 +81,9 @@ for (const [name, covers] of [
     );
   });
 
-scaledTest('a writer that has replaced none of them replaces none', () => {
+scaledTest('a writer that has replaced none of them replaces none', async () => {
   const events = [...RUNS, event(d, 7, { covers: Context.of(d, 3, 4), adds: version('w') })];
-  fc.assert(
+  await fc.assert(
     fc.property(anyOrder(events), ([order, joins]) => {
       assert.deepEqual(valuesOf(heard(events, order, joins)).sort(), ['v', 'w']);
     }),
@@ -91,11 +91,11 @@ scaledTest('a writer that has replaced none of them replaces none', () => {
   );
 });
 
-scaledTest('an undo that the writer has seen takes nothing with it that the writer has not seen', () => {
+scaledTest('an undo that the writer has seen takes nothing with it that the writer has not seen', async () => {
   const covers = Context.of(a, 0, 1);
   covers.add(a, 4, 5);
   const events = [RUNS[0], RUNS[1], RUNS[3], event(d, 7, { covers, adds: version('w') })];
-  fc.assert(
+  await fc.assert(
     fc.property(anyOrder(events), ([order, joins]) => {
       assert.deepEqual(valuesOf(heard(events, order, joins)).sort(), ['v', 'w']);
     }),

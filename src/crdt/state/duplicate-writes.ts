@@ -35,7 +35,7 @@ export function replacedTwins(twins: readonly Twin[], isReplaced: (run: EntryRef
   const found: EntryRef[] = [];
   const gone = new Set<string>();
   let left = twins;
-  for (let before = -1; before !== found.length; ) {
+  for (let before = -1; before !== found.length;) {
     before = found.length;
     left = left.filter((t) => {
       const run = t.field.slice(1);

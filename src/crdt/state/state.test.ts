@@ -5,7 +5,7 @@
  * and associative, and that no entry is lost or resurrected.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
@@ -196,8 +196,8 @@ class History {
   }
 }
 
-scaledTest('same context, same state; no entry is lost or resurrected', () => {
-  fc.assert(
+scaledTest('same context, same state; no entry is lost or resurrected', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: 'max' }), (steps) => {
       const h = new History();
       h.play(steps);
@@ -210,8 +210,8 @@ scaledTest('same context, same state; no entry is lost or resurrected', () => {
   );
 });
 
-scaledTest('join is idempotent, commutative and associative, and keeps a running sum', () => {
-  fc.assert(
+scaledTest('join is idempotent, commutative and associative, and keeps a running sum', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
       const h = new History();
       h.play(steps);
@@ -231,10 +231,10 @@ scaledTest('join is idempotent, commutative and associative, and keeps a running
   );
 });
 
-scaledTest('the events that a replica lacks of a large collection come to the same as a join', () => {
+scaledTest('the events that a replica lacks of a large collection come to the same as a join', async () => {
   const large = 'x'.repeat(LARGE_BYTES);
   let compared = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 10, maxLength: 60, size: 'max' }), (steps) => {
       const h = new History();
       for (const s of steps) {
@@ -263,8 +263,8 @@ scaledTest('the events that a replica lacks of a large collection come to the sa
   assert.ok(compared > scaled(100, 500), `${compared} compared`);
 });
 
-scaledTest('states survive their encoding, and a flipped bit is noticed', () => {
-  fc.assert(
+scaledTest('states survive their encoding, and a flipped bit is noticed', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 30, size: 'max' }), fc.nat(), (steps, where) => {
       const h = new History();
       h.play(steps);
@@ -313,8 +313,8 @@ test('a remembered removal ends when its entry is seen by an event that lacks th
 
 const manyFields = (count: number) => Array.from({ length: count }, (_, i) => `Hmany${i}`);
 
-scaledTest('the join of a large collection with a fragment of it loses and resurrects no entry', () => {
-  fc.assert(
+scaledTest('the join of a large collection with a fragment of it loses and resurrects no entry', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 25, size: 'max' }), (steps) => {
       const h = new History();
       const [maker] = h.replicas;

@@ -195,7 +195,7 @@ export class Fold implements EditedString {
   }
 
   private eachPart(start: number, end: number, visit: (chunk: Buffer, from: number, to: number, at: number) => void) {
-    for (let at = start; at < end; ) {
+    for (let at = start; at < end;) {
       const from = at % CHUNK_BYTES;
       const to = Math.min(CHUNK_BYTES, from + end - at);
       visit(this.chunk(Math.floor(at / CHUNK_BYTES)), from, to, at - start);

@@ -118,7 +118,7 @@ export function encodeEdits(edits: readonly Edit[]): string {
 
 export function decodeEdits(data: string): Edit[] {
   const edits: Edit[] = [];
-  for (const r = ByteReader.latin1(data); !r.done; ) edits.push(decodeEdit(r));
+  for (const r = ByteReader.latin1(data); !r.done;) edits.push(decodeEdit(r));
   return edits;
 }
 

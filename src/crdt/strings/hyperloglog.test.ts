@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Tests that the sparse and dense HyperLogLog encodings agree, and that concurrent versions merge to their union. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { longTest, runs, scaledTest, test } from '../../sim/effort.ts';
 import { race } from '../../sim/sides.ts';
 import { countOf, HyperLogLog, hasCounted, isDense, unionOf } from './hyperloglog.ts';
@@ -19,30 +19,33 @@ function madeOf(elements: readonly number[], dense: boolean): HyperLogLog {
 const NOT_ONE = 'WRONGTYPE Key is not a valid HyperLogLog string value.';
 const elements = fc.array(fc.nat(5000), { maxLength: 3000, size: 'max' });
 
-scaledTest('the sparse and the dense form have the same registers, and the union has those of all elements', () => {
-  fc.assert(
-    fc.property(elements, elements, fc.boolean(), (a, b, dense) => {
-      const x = madeOf(a, dense);
-      const y = madeOf(b, false);
-      assert.deepEqual(x.registers(), madeOf(a, !dense).registers());
-      const union = new HyperLogLog(
-        Buffer.from(
-          unionOf(
-            [x, y].map((h) => h.bytes.latin1Slice()),
-            new Map([[5, 40]]),
+scaledTest(
+  'the sparse and the dense form have the same registers, and the union has those of all elements',
+  async () => {
+    await fc.assert(
+      fc.property(elements, elements, fc.boolean(), (a, b, dense) => {
+        const x = madeOf(a, dense);
+        const y = madeOf(b, false);
+        assert.deepEqual(x.registers(), madeOf(a, !dense).registers());
+        const union = new HyperLogLog(
+          Buffer.from(
+            unionOf(
+              [x, y].map((h) => h.bytes.latin1Slice()),
+              new Map([[5, 40]]),
+            ),
+            'latin1',
           ),
-          'latin1',
-        ),
-      );
-      const both = madeOf([...a, ...b], true);
-      both.raise(5, 40);
-      assert.deepEqual(union.registers(), both.registers());
-      const different = new Set(a).size;
-      assert.ok(Math.abs(countOf(x.registers()) - different) <= 2 + different * 0.06);
-    }),
-    { numRuns: runs(60) },
-  );
-});
+        );
+        const both = madeOf([...a, ...b], true);
+        both.raise(5, 40);
+        assert.deepEqual(union.registers(), both.registers());
+        const different = new Set(a).size;
+        assert.ok(Math.abs(countOf(x.registers()) - different) <= 2 + different * 0.06);
+      }),
+      { numRuns: runs(60) },
+    );
+  },
+);
 
 test('hasCounted predicts whether an element changes a dense HyperLogLog', () => {
   const hll = madeOf([], true);

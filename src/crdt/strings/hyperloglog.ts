@@ -226,7 +226,7 @@ export class HyperLogLog {
   /** Calls `visit` for each run of the sparse encoding. Throws `DamagedHllError` if the encoding is corrupt. */
   eachRun(visit: (run: Run) => void): void {
     let registers = 0;
-    for (let at = HEADER_BYTES; at < this.bytes.length; ) {
+    for (let at = HEADER_BYTES; at < this.bytes.length;) {
       const run = runAt(this.bytes, at);
       at += run.bytes;
       registers += run.length;

@@ -309,7 +309,7 @@ function acceptPlain(accepted: net.Socket, path: string | undefined, port: numbe
       (accepted as unknown as { _handle: unknown })._handle = null;
       // Without this a server that closes would wait for the accepted socket, which has no connection any more.
       accepted.destroy();
-      return new net.Socket({ handle, allowHalfOpen: true, onread } as net.SocketConstructorOpts);
+      return new net.Socket({ handle, allowHalfOpen: true, onread } as unknown as net.SocketConstructorOpts);
     },
     path === undefined ? keepAlive : 0,
   );

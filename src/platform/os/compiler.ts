@@ -8,7 +8,7 @@ import * as v8 from 'node:v8';
 import { coreLimit } from './system.ts';
 
 /**
- * Lets V8 inline larger functions than usual. Call it before any code is hot: Node.js 24 aborts if this limit changes
+ * Lets V8 inline larger functions than usual. Call it before any code is hot: V8 aborts if this limit changes
  * while a function is being compiled.
  */
 export function inlineLargerFunctions(): void {

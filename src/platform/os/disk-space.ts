@@ -9,7 +9,7 @@ export interface DiskSpace {
 }
 
 /**
- * Converts counts of blocks to bytes. Their unit is `frsize`, which only recent versions of Node.js report. `bsize` is
+ * Converts counts of blocks to bytes. Their unit is `frsize`, which Node.js reports from 26.1 on. `bsize` is
  * the best size of a transfer, and is much larger on some shared folders.
  */
 function inBytes({ bsize, frsize, blocks, bfree, bavail }: fs.StatsFs & { frsize?: number }): DiskSpace {

@@ -151,7 +151,7 @@ export function memoryLimit(machine: number, groups = GROUPS, ownGroups = OWN_GR
 
 /**
  * Returns how many cores this process may keep busy. A quota of processor time can make that a fraction.
- * @param allowed the number of cores that the process's affinity allows. Only recent versions of Node.js apply quotas
+ * @param allowed the number of cores that the process's affinity allows. Node.js rounds a quota to whole cores
  */
 export function coreLimit(allowed = os.availableParallelism(), groups = GROUPS, ownGroups = OWN_GROUPS): number {
   const limitOf = (at: string) => {

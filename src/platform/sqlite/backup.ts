@@ -169,7 +169,7 @@ export class SqliteBackup implements Backup {
       await copy.exec(
         `PRAGMA page_size = ${await journal.pageBytes()}; PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF; BEGIN; ${sql}; PRAGMA user_version = ${version}`,
       );
-      for (let after = -1; after < last; ) {
+      for (let after = -1; after < last;) {
         this.expectWanted();
         const rows = await journal.all<{ seq: number; crc: number; bytes: Buffer | string }>(
           'SELECT seq, crc, bytes FROM batches WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?',

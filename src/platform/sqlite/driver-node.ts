@@ -9,7 +9,6 @@
 import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
-import { getOrAdd } from '../../base/lists.ts';
 import type { Connection, Mode } from './connection.ts';
 import { type Answer, HANDED_OVER_BYTES, type Question, type Row, SQLITE_THREAD } from './thread.ts';
 
@@ -23,18 +22,16 @@ class Thread {
   private failure: Error | null = null;
 
   static named(name: string): Thread {
-    return getOrAdd(Thread.threads, name, () => new Thread(name));
+    return Thread.threads.getOrInsertComputed(name, () => new Thread(name));
   }
 
   private constructor(name: string) {
-    // The thread inherits none of the process's loaders, which are slow to start. The flag suppresses the warning of
-    // Node.js 22 about `node:sqlite`.
-    const execArgv = ['--disable-warning=ExperimentalWarning'];
+    // The thread inherits none of the process's loaders, which are slow to start.
     const file = new URL(`../sqlite/thread${EXTENSION}`, import.meta.url);
-    this.worker = new Worker(file, { name, execArgv, workerData: SQLITE_THREAD });
+    this.worker = new Worker(file, { name, execArgv: [], workerData: SQLITE_THREAD });
     this.worker.unref();
     this.worker.on('message', (answer: Answer) => this.settle(answer));
-    this.worker.on('error', (error) => {
+    this.worker.on('error', (error: Error) => {
       Thread.threads.delete(name);
       this.failure = error;
       for (const { reject } of this.waiting.splice(0)) reject(error);
@@ -63,7 +60,8 @@ class Thread {
       const moved: ArrayBuffer[] = [];
       question.params = question.params.map((param) => {
         if (!(param instanceof Uint8Array)) return param;
-        const copy = copyOf(param);
+        // The caller may change its bytes at once, and sending a part of a buffer would send all of it.
+        const copy = new Uint8Array(param);
         if (copy.length > HANDED_OVER_BYTES) moved.push(copy.buffer);
         return copy;
       });
@@ -71,16 +69,6 @@ class Thread {
       if (this.waiting.push({ resolve, reject }) === 1) this.worker.ref();
     });
   }
-}
-
-/**
- * Copies bytes for the thread: the caller may change its own at once, and sending part of a buffer would send all of
- * it. The copy's memory has one byte more, because Node.js 22 stores a blob without memory as NULL.
- */
-function copyOf(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
-  const copy = new Uint8Array(bytes.length + 1);
-  copy.set(bytes);
-  return copy.subarray(0, bytes.length);
 }
 
 function threadFor(file: string, mode: Mode): string {

@@ -23,7 +23,6 @@ import { SqliteEngine } from './engine.ts';
 import { Handle } from './files.ts';
 import { sqliteDriver } from './libraries.ts';
 import { DATA_SCHEMA, READ_DUE } from './rows.ts';
-import { valuesFor } from './thread.ts';
 
 const MB = 1024 * 1024;
 const NO_LOG: Log = { debug() {}, info() {}, warn() {}, error() {} };
@@ -382,7 +381,7 @@ test('a range is in order, stays within its bounds, and never splits a place', a
   await transaction(engine, batch({ puts }));
   for (let limit = 1; limit <= 41; limit++) {
     const seen: string[] = [];
-    for (let from = 101; ; ) {
+    for (let from = 101; ;) {
       const rows = await engine.range(0, from, 109, limit);
       if (rows.length === 0) break;
       assert.ok(rows.every((r, i) => r.pos >= from && r.pos < 109 && (i === 0 || rows[i - 1].pos <= r.pos)));
@@ -583,11 +582,6 @@ test('a page of rows ends at a number of rows, and is refused beyond a number of
   await assert.rejects(engine.range(0, 11, 100, 100, 200), TooManyBytes);
   assert.equal((await engine.range(0, 11, 100, 100, 1000)).length, 3);
   await engine.close();
-});
-
-test('numbered parameters are given to node:sqlite by name, as its early versions need', () => {
-  assert.deepEqual(valuesFor('SELECT ?2, ?1', ['a', 'b']), [{ '?1': 'a', '?2': 'b' }]);
-  assert.deepEqual(valuesFor('SELECT ?, ?', ['a', 'b']), ['a', 'b']);
 });
 
 for (const name of ['data.db', 'journal.db', 'node.db']) {

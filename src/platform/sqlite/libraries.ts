@@ -5,7 +5,7 @@
  * would drop the locks of the other.
  */
 
-import { createRequire, isBuiltin } from 'node:module';
+import { createRequire } from 'node:module';
 import * as path from 'node:path';
 import { GrammeError } from '../../base/errors.ts';
 import type { Connection, Driver } from './connection.ts';
@@ -20,11 +20,7 @@ const BUILT_IN = 'node:sqlite';
 /** The functions that load each library's class of connections, with the preferred library first. */
 const LIBRARIES: Record<string, () => Promise<new () => Connection>> = {
   [PACKAGE]: async () => (await import('./driver-sqlite3.ts')).PackageConnection,
-  [BUILT_IN]: async () => {
-    // `isBuiltin` does not load the module. Loading it would make Node.js 22 print a warning.
-    if (!isBuiltin(BUILT_IN)) throw new Error(`Node.js ${process.version} has none`);
-    return (await import('./driver-node.ts')).BuiltInConnection;
-  },
+  [BUILT_IN]: async () => (await import('./driver-node.ts')).BuiltInConnection,
 };
 
 /** Returns how to get a working `sqlite3`. `npm rebuild` would only download the same binary again. */
@@ -53,7 +49,7 @@ async function load(): Promise<Driver> {
   }
   throw new GrammeError(
     'CONFIG',
-    `no SQLite was found: use Node.js 22.13 or newer, which has it built in, or ${adviceOnPackage()} (${failures.join('; ')})`,
+    `the chosen SQLite does not load: unset ${CHOICE}, or ${adviceOnPackage()} (${failures.join('; ')})`,
   );
 }
 

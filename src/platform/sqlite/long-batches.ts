@@ -76,7 +76,7 @@ export function longSuffixes(journal: string): string[] {
 async function writeAgain(handle: fs.promises.FileHandle): Promise<void> {
   const { size } = await handle.stat();
   const chunk = Buffer.allocUnsafeSlow(Math.min(size, COPY_BYTES));
-  for (let at = 0; at < size; ) {
+  for (let at = 0; at < size;) {
     const { bytesRead } = await handle.read(chunk, 0, Math.min(chunk.length, size - at), at);
     if (bytesRead === 0) return;
     await handle.write(chunk, 0, bytesRead, at);
@@ -126,7 +126,7 @@ export class LongBatches {
     // Set before the first await: a `drop` of earlier batches must not remove this file.
     file.last = seq;
     const at = file.bytes;
-    for (let done = 0; done < bytes.length; ) {
+    for (let done = 0; done < bytes.length;) {
       const { bytesWritten } = await file.handle!.write(bytes, done, bytes.length - done, at + done);
       done += bytesWritten;
     }

@@ -1,15 +1,12 @@
 /** The worker thread of `driver-node`. It runs statements with `node:sqlite`, which blocks while the disk works. */
 import * as fs from 'node:fs';
-import type { DatabaseSync, StatementSync } from 'node:sqlite';
+import type { DatabaseSync, SQLInputValue, StatementSync } from 'node:sqlite';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
 
 /**
  * The `workerData` that identifies this thread. It is needed because a program may run the whole server in a worker.
  */
 export const SQLITE_THREAD = 'gramme: node:sqlite';
-
-/** Every version of Node.js that has `node:sqlite` has this method, but the types for Node.js 20 lack it. */
-type Transferable = ArrayBuffer & { transfer(bytes: number): ArrayBuffer };
 
 export type Row = Record<string, unknown>;
 
@@ -68,11 +65,6 @@ function gather(rows: Row[]): ArrayBuffer[] {
   return size > 0 ? [all.buffer, ...moved] : moved;
 }
 
-/** Before Node.js 22.20 and 24.7, numbered parameters (`?1`) can only be bound by their names. */
-export function valuesFor(sql: string, params: unknown[]): unknown[] {
-  return sql.includes('?1') ? [Object.fromEntries(params.map((value, i) => [`?${i + 1}`, value]))] : params;
-}
-
 /** Returns true if a statement that has run with these parameters should drop its copy of them. */
 export function isTooLongToKeep(params: readonly unknown[]): boolean {
   return params.some((param) => param instanceof Uint8Array && param.length > MAX_KEPT_BLOB_BYTES);
@@ -84,7 +76,7 @@ export function isTooLongToKeep(params: readonly unknown[]): boolean {
  */
 function free(params: readonly unknown[]): void {
   for (const param of params)
-    if (param instanceof Uint8Array && param.length > HANDED_OVER_BYTES) (param.buffer as Transferable).transfer(0);
+    if (param instanceof Uint8Array && param.length > HANDED_OVER_BYTES) (param.buffer as ArrayBuffer).transfer(0);
 }
 
 async function serve(port: MessagePort): Promise<void> {
@@ -94,8 +86,7 @@ async function serve(port: MessagePort): Promise<void> {
     if (action === 'open') {
       const [readOnly, create] = params;
       if (!create && !fs.existsSync(sql)) throw Object.assign(new Error(`there is no ${sql}`), { errcode: CANTOPEN });
-      const db = new DatabaseSync(sql, { readOnly: readOnly === true });
-      db.exec(`PRAGMA busy_timeout = ${BUSY_MS}`);
+      const db = new DatabaseSync(sql, { readOnly: readOnly === true, timeout: BUSY_MS });
       open.set(connection, { db, statements: new Map() });
       return [];
     }
@@ -111,9 +102,8 @@ async function serve(port: MessagePort): Promise<void> {
     }
     let statement = statements.get(sql);
     if (statement === undefined) statements.set(sql, (statement = db.prepare(sql)));
-    const values = valuesFor(sql, params);
     try {
-      return statement.all(...values);
+      return statement.all(...(params as SQLInputValue[]));
     } finally {
       // `iterate` replaces the parameters, and runs nothing until its first row is requested.
       if (isTooLongToKeep(params)) statement.iterate().return?.();

@@ -51,7 +51,7 @@ class GraphThread {
       if (guards.size === 0) process.off('exit', prepareAll);
       this.fail(new Error('the thread of the graph has ended'));
     });
-    this.worker.on('error', (error) => this.fail(error));
+    this.worker.on('error', (error: Error) => this.fail(error));
   }
 
   /** Returns the id of a new graph. */

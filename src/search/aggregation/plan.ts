@@ -105,7 +105,7 @@ class Planner {
   load(list: readonly string[] | null): void {
     if (this.columns !== this.documents) throw new ReplyError('ERR LOAD must come before GROUPBY');
     if (list === null) this.documents.loadWholeKey();
-    for (const args = new Arguments(list ?? []); !args.isDone; )
+    for (const args = new Arguments(list ?? []); !args.isDone;)
       this.documents.load(args.next('LOAD'), args.take('AS') ? args.next('AS') : undefined);
   }
 

@@ -1,14 +1,14 @@
 // @isolation shared
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { PrefixTree } from './prefix-tree.ts';
 
 const text = fc.string({ unit: fc.constantFrom('a', 'b', '\xff'), maxLength: 5 });
 const change = fc.tuple(fc.boolean(), text, fc.nat(2));
 
-test('the tree finds what a list of prefixes finds, and is empty again after all are deleted', () => {
-  fc.assert(
+test('the tree finds what a list of prefixes finds, and is empty again after all are deleted', async () => {
+  await fc.assert(
     fc.property(fc.array(change, { maxLength: 40 }), fc.array(text, { minLength: 5 }), (changes, keys) => {
       const tree = new PrefixTree<number>();
       const list = new Map<string, [prefix: string, value: number]>();

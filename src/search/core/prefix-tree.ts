@@ -68,7 +68,7 @@ export class PrefixTree<T> {
   /** Returns true if the bytes from `start` on begin with any prefix. It allocates nothing. */
   matchesBytes(bytes: Uint8Array, start: number): boolean {
     let at = start;
-    for (let node = this.root; node.values === null; ) {
+    for (let node = this.root; node.values === null;) {
       const child = node.children?.get(bytes[at]);
       if (child === undefined) return false;
       const { label } = child;

@@ -48,7 +48,7 @@ export class KeyReader {
     const placeOf = (key: string): KeyPlace => ({ ...this.store.placeOf(reading.db, key), leaves: NO_LEAVES });
     let places = names.map(placeOf);
     const leavesOfFirst = () => places[0]?.leaves?.length ?? 0;
-    for (let vain = 0; places.length > 0; ) {
+    for (let vain = 0; places.length > 0;) {
       const [count, leaves] = [places.length, leavesOfFirst()];
       places = await this.readOnce(places, reading);
       vain = places.length < count || leavesOfFirst() > leaves ? 0 : vain + 1;

@@ -103,7 +103,7 @@ export class Postings {
 
   /** Moves all terms to the tree, where new terms go from then on. */
   *sort(): Work<void> {
-    for (let map: Map<Term, Entry> | undefined; (map = this.unsorted?.find((one) => one?.size > 0)); )
+    for (let map: Map<Term, Entry> | undefined; (map = this.unsorted?.find((one) => one?.size > 0));)
       for (const [term, entry] of map) {
         this.tree.set(term, entry);
         map.delete(term);
@@ -138,7 +138,7 @@ export class Postings {
         if (term >= low && term <= high) yield [term, docsOf(map.get(term)!)];
         else if (++passed % STEP_TERMS === 0) yield [term, []];
     }
-    for (let from: Term | undefined = low; from !== undefined && from <= high; ) {
+    for (let from: Term | undefined = low; from !== undefined && from <= high;) {
       const pairs = this.tree.getRange(from, high, true, STEP_TERMS);
       for (const [term, found] of pairs) yield [term, docsOf(found)];
       if (pairs.length < STEP_TERMS) return;

@@ -71,7 +71,7 @@ function unionOf(lists: readonly (readonly number[])[]): readonly number[] {
   const half = lists.length >> 1;
   const [a = [], b = []] = lists.length <= 2 ? lists : [unionOf(lists.slice(0, half)), unionOf(lists.slice(half))];
   const union: number[] = [];
-  for (let i = 0, k = 0, last = -1; i < a.length || k < b.length; ) {
+  for (let i = 0, k = 0, last = -1; i < a.length || k < b.length;) {
     const position = k === b.length || (i < a.length && a[i] <= b[k]) ? a[i++] : b[k++];
     if (position !== last) union.push((last = position));
   }

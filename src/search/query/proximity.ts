@@ -34,7 +34,7 @@ function fitInOrder(lists: Lists, span: number, meter: Meter): boolean {
 /** Returns the fewest consecutive positions that include a position of each list. */
 function leastSpan(lists: Lists, meter: Meter): number {
   const next = lists.map(() => 0);
-  for (let least = Infinity; ; ) {
+  for (let least = Infinity; ;) {
     meter.spend(lists.length);
     const positions = lists.map((list, i) => list[next[i]]);
     const first = minOf(positions);

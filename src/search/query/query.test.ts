@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 /** Queries beside a plain filter over all documents; the work that they take; and texts that are no queries. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Allowance, Budget } from '../../base/budget.ts';
 import { NO_ROOM_FOR_QUERIES, ReplyError } from '../../base/errors.ts';
 import { cases, runs, scaled, scaledTest, test } from '../../sim/effort.ts';
@@ -67,7 +67,9 @@ for (const nodes of cases([1], [5]))
       await c.run(`FT.CREATE h SCHEMA ${FIELDS.join(' ')}`);
       await c.run(`FT.CREATE j ON JSON SCHEMA ${FIELDS.map((field) => `$.${field[0]} AS ${field}`).join(' ')}`);
       const model = new Map<number, Plain>();
-      for (const { writes, filter, nearest, sign, offset, count } of fc.sample(step, scaled(40, 394, 1000))) {
+      for (const { writes, filter, nearest, sign, offset, count } of await fc.sample(step, {
+        numRuns: scaled(40, 394, 1000),
+      })) {
         const lines = writes.flatMap(([id, d]) => [`DEL h${id} j${id}`, ...(d === null ? [] : writesOf(id, d))]);
         for (const [id, d] of writes) d === null ? model.delete(id) : model.set(id, d);
         let hits = [...model]
@@ -154,7 +156,7 @@ test('a query sees each doc once while all are replaced, and nothing is left of 
   assert.deepEqual([index.heapBytes, index.termCount, index.all.docs], [0, 0, []]);
 });
 
-scaledTest('any text gets an error reply, or is a query whose candidates include its matches', () => {
+scaledTest('any text gets an error reply, or is a query whose candidates include its matches', async () => {
   const index = new InvertedIndex(schema, deps);
   for (const [id, text] of ['x', 'x runs 1 x', 'running', ''].entries()) {
     const doc = new Doc(`${id}`, id, 0, FIELDS.length);
@@ -198,6 +200,6 @@ scaledTest('any text gets an error reply, or is a query whose candidates include
       matches++;
     }
   });
-  fc.assert(property, { numRuns: runs(30_000) });
+  await fc.assert(property, { numRuns: runs(30_000) });
   assert.ok(matches > 100);
 });

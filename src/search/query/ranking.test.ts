@@ -4,7 +4,7 @@
  * scan shares no code with the index: it has a table of stems, and tries every choice of positions.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { vectorLibraryLoader } from '../../platform/vectors/library.ts';
 import type { ClusterOptions } from '../../sim/cluster.ts';
 import { cases, SEED, scaled, scaledTest } from '../../sim/effort.ts';
@@ -249,8 +249,10 @@ for (const nodes of cases([1], [1, 3, 5]))
       await c.run(`FT.CREATE h SCHEMA ${FIELDS.join(' ')}`);
       await c.run(`FT.CREATE j ON JSON SCHEMA ${FIELDS.map((field) => `$.${field[0]} AS ${field}`).join(' ')}`);
       const model = new Map<number, Plain>();
-      const steps = fc.sample(step, { numRuns: scaled(30, 100, 1000), seed: SEED + nodes, unbiased: true });
-      steps[0].writes = fc.sample(write, { numRuns: 30, seed: SEED, unbiased: true });
+      const sample = <T>(arbitrary: fc.Arbitrary<T>, numRuns: number, seed: number) =>
+        fc.sample<T>(arbitrary, { numRuns, seed, plugins: [fc.unbiased()] });
+      const steps = await sample(step, scaled(30, 100, 1000), SEED + nodes);
+      steps[0].writes = await sample(write, 30, SEED);
       let scored = 0;
       for (const one of steps) {
         const lines = one.writes.flatMap(([id, d]) => [`DEL h${id} j${id}`, ...(d === null ? [] : writesOf(id, d))]);

@@ -93,7 +93,7 @@ export const isPattern = ({ anyBefore, anyAfter }: Pick<Token, 'anyBefore' | 'an
 /** Returns all tokens of a text, or null if the text has an operator. */
 export function tokensOf(text: string, lexicon: Lexicon): Token[] | null {
   const tokens: Token[] = [];
-  for (let at = behindSeparators(text, 0, lexicon); at < text.length; ) {
+  for (let at = behindSeparators(text, 0, lexicon); at < text.length;) {
     const token = tokenAt(text, at, lexicon);
     if (token === null) return null;
     tokens.push(token);

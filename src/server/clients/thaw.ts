@@ -109,7 +109,7 @@ export class Thaw {
     const { clock, stats, timers } = this.server;
     const latest = clock.monotonic() + MAX_MS;
     let acceptedAt = clock.monotonic();
-    for (let quiet = 0; quiet < QUIET_PAUSES; ) {
+    for (let quiet = 0; quiet < QUIET_PAUSES;) {
       const seen = stats.connectionsReceived;
       await this.cluster.sleep(PAUSE_MS);
       // A slow process may run one timer after another without a poll, but it polls before the end of the tick.
@@ -124,7 +124,7 @@ export class Thaw {
   countDropped({ input }: Client): void {
     if (this.dropped === null) return;
     const [parser, argv] = [new RequestParser(), new Argv()];
-    for (let at = input.start; input.buffer !== null && (at = parser.next(argv, input.buffer, at, input.end)) >= 0; )
+    for (let at = input.start; input.buffer !== null && (at = parser.next(argv, input.buffer, at, input.end)) >= 0;)
       this.dropped.commands++;
     this.dropped.connections++;
   }

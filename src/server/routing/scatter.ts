@@ -8,7 +8,6 @@
  */
 import { isRepeated } from '../../base/error-codes.ts';
 import { errorBytes, PARTLY_RUN } from '../../base/errors.ts';
-import { groupBy } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
@@ -58,7 +57,7 @@ export function scatter(
   const placeholder = runner.placeholderForForwarded(client, command, argv);
   const step = stepOf(command);
   const name = argv.str(0);
-  const byPart = groupBy(routes.keys(), (k) => partOf(routes[k]));
+  const byPart = Map.groupBy(routes.keys(), (k) => partOf(routes[k]));
   const answers = new Array<Buffer>(positions.length);
   let open = byPart.size;
   let error: Buffer | null = null;

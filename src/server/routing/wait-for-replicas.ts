@@ -14,7 +14,7 @@
  */
 
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { getOrAdd, pushAll } from '../../base/lists.ts';
+import { pushAll } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import { ASK_COPIES } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -163,7 +163,7 @@ export class WaitForReplicas {
 
   /** Returns the connection's ledger, after adding the writes since its last WAIT as a new round. */
   private ledgerOf(client: Client): Ledger {
-    const ledger = getOrAdd(this.ledgers, client, () => new Ledger());
+    const ledger = this.ledgers.getOrInsertComputed(client, () => new Ledger());
     if (this.tally(ledger, false).isEverywhere) [ledger.settled, ledger.open] = [ledger.round, new WrittenPartitions()];
     const written = client.routing.written!;
     if (written.since === Number.POSITIVE_INFINITY) return ledger;

@@ -99,7 +99,7 @@ export class Resolver {
 
   private async until(isDone: () => boolean, ms: number): Promise<boolean> {
     const { clock, timers } = this.runner;
-    for (const end = clock.monotonic() + ms; !isDone(); ) {
+    for (const end = clock.monotonic() + ms; !isDone();) {
       if (clock.monotonic() >= end) return false;
       await new Promise<void>((resolve) => timers.after(POLL_MS, resolve));
     }

@@ -4,7 +4,6 @@
  * Invariant: a request that may write gets `AGAIN` or `SKIPPED` only if every node that could know of its write has
  * reported, has forgotten nothing since the request was sent, and accepts no write of the session any more.
  */
-import { groupBy } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { CLOSED, FINAL, READ, type Recorded, TAKEN } from '../../cluster/replication/reply-cache.ts';
 import { splitDeadline } from '../../commands/collections/undelivered-pops.ts';
@@ -42,7 +41,7 @@ export interface Evidence {
 /** Returns a verdict for each request. */
 export function verdictsOf(units: readonly Unit[], evidence: Evidence): Verdict[] {
   const records = [...evidence.nodes.values(), ...evidence.groups.values()].flatMap((report) => report.records);
-  const byMark = groupBy(records, ({ id }) => id);
+  const byMark = Map.groupBy(records, ({ id }) => id);
   const closed = records.find(({ kind, reply }) => kind === CLOSED && reply.length > 0);
   const begun = closed === undefined ? Number.POSITIVE_INFINITY : Number(closed.reply.latin1Slice());
   const [written, read] = [new UsedKeys(evidence), new UsedKeys(evidence)];

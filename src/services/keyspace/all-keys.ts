@@ -21,7 +21,7 @@ import {
   PARTS_CHANGED,
   WAITING_TO_JOIN,
 } from '../../base/errors.ts';
-import { getOrAdd, minOf } from '../../base/lists.ts';
+import { minOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
@@ -314,7 +314,7 @@ export class AllKeys {
       const id = !isUnreachable && able.includes(lead) ? lead : (able.find((x) => !readiness.isAvoided(x)) ?? able[0]);
       if (id === undefined) return null;
       const who = id === self ? null : peers.get(id);
-      const asked = getOrAdd(shares, who, () => emptyBitmap(ring.partitions));
+      const asked = shares.getOrInsertComputed(who, () => emptyBitmap(ring.partitions));
       setBit(asked, p);
     }
     return shares;

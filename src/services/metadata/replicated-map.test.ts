@@ -3,7 +3,7 @@
  * Nodes reach the same settings, libraries and indexes, in whatever order changes arrive and whichever message fails.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ASK_SETTINGS, CallError, TELL_FUNCTIONS } from '../../cluster/bus/rpc.ts';
 import type { Machine } from '../../sim/cluster.ts';
 import { runs, SEED, scaledTest, test } from '../../sim/effort.ts';
@@ -31,12 +31,12 @@ function appliedAfter(changes: readonly [string, SettingEntry][]): Map<string, s
   return applied;
 }
 
-scaledTest('the order in which changes arrive does not matter, even if their timestamps are equal', () => {
+scaledTest('the order in which changes arrive does not matter, even if their timestamps are equal', async () => {
   const entry = fc.record({ value: fc.constantFrom(null, '', 'a', 'b'), timestamp: fc.nat(3), by: fc.constant('') });
   const twoOrders = fc
     .array(fc.tuple(fc.constantFrom('x', 'y'), entry))
     .chain((all) => fc.tuple(fc.constant(all), fc.shuffledSubarray(all, { minLength: all.length })));
-  fc.assert(
+  await fc.assert(
     fc.property(twoOrders, ([one, other]) => assert.deepEqual(appliedAfter(one), appliedAfter(other))),
     { seed: SEED, numRuns: runs(200, 20_000) },
   );

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Concurrent changes to a user merge in any order, and none undoes a revocation that it has not seen. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { runs, SEED, scaledTest, test } from '../../sim/effort.ts';
 import { readEntries, writeEntries } from './setting-entries.ts';
@@ -101,7 +101,7 @@ const STEPS = fc.array(
 
 scaledTest(
   'merging users is commutative, associative and idempotent, and a change wins over all that it has seen',
-  () => {
+  async () => {
     const property = fc.property(STEPS, (steps) => {
       const nodes = [BOB, BOB, BOB];
       for (const { node, from, rule, now, hasHistory } of steps) {
@@ -115,11 +115,11 @@ scaledTest(
       assert.deepEqual(merged(merged(a, b), c), merged(a, merged(b, c)));
       assert.equal(mergeUser(throughBytes(a), a), null);
     });
-    fc.assert(property, { seed: SEED, numRuns: runs(3000, 200_000) });
+    await fc.assert(property, { seed: SEED, numRuns: runs(3000, 200_000) });
   },
 );
 
-scaledTest('no changes at other nodes undo the latest revocation', () => {
+scaledTest('no changes at other nodes undo the latest revocation', async () => {
   const revocations = fc.constantFrom([DELETE, null], ['off', 'on'], ['!old', '#old']);
   const property = fc.property(STEPS, revocations, (steps, [revocation, grant]) => {
     const nodes = [BOB, BOB, BOB];
@@ -134,5 +134,5 @@ scaledTest('no changes at other nodes undo the latest revocation', () => {
     const { value } = merged(...nodes, revoking);
     assert.ok(value === null || (grant !== null && !value.split(' ').includes(grant)), String(value));
   });
-  fc.assert(property, { seed: SEED, numRuns: runs(2000, 200_000) });
+  await fc.assert(property, { seed: SEED, numRuns: runs(2000, 200_000) });
 });

@@ -90,7 +90,7 @@ export class Scatter {
   async persevere<T>(attempt: () => Promise<T>): Promise<T> {
     const { time } = this.deps.store;
     const began = time.monotonic();
-    for (let heardAt = began; ; ) {
+    for (let heardAt = began; ;) {
       try {
         return await attempt();
       } catch (error) {

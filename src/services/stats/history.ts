@@ -6,7 +6,6 @@
  * and accepts writes.
  */
 
-import { groupBy } from '../../base/lists.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { HistoryFile } from '../../ports/history-file.ts';
 import type { Log } from '../../ports/log.ts';
@@ -93,7 +92,7 @@ export class History {
   private add(event: HistoryEvent): void {
     const { events } = this;
     if (events.push(event) <= MAX_EVENTS) return;
-    const byKind = groupBy(events, ({ kind }) => kind);
+    const byKind = Map.groupBy(events, ({ kind }) => kind);
     const [oldest] = [...byKind.values()].reduce((a, b) => (b.length > a.length ? b : a));
     events.splice(events.indexOf(oldest), 1);
   }

@@ -71,7 +71,7 @@ export abstract class KeyWalk {
   private async walkRows(db: Database, p: number, shard: Shard): Promise<boolean> {
     const { keys, engine, damage } = this.deps.store;
     const [first, end] = [p, p + 1].map((x) => firstPositionOfSlot((x * SLOTS) / keys.partitions));
-    for (let at = first; ; ) {
+    for (let at = first; ;) {
       if (damage.fileError !== null) throw damage.fileError;
       const { rows, next } = await readRange(engine, db.index, at, end, PAGE_ROWS.value);
       for (const row of damage.withoutDeletedRows(rows)) {

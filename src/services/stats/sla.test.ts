@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Sla } from './sla.ts';
 
 const recentRequests = (sla: Sla, seconds: number) => sla['addUp'](seconds).reduce((sum, n) => sum + n, 0);
@@ -89,9 +89,9 @@ test('percentiles are those of the requests, to the width of a bucket', () => {
   assert.equal(recentRequests(sla, 60), 1000);
 });
 
-test('percentiles of any requests, against sorting them', () => {
+test('percentiles of any requests, against sorting them', async () => {
   const latency = fc.oneof(fc.double({ min: 0.01, max: 2, noNaN: true }), fc.double({ min: 2, max: 800, noNaN: true }));
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(fc.record({ latency, requests: fc.integer({ min: 1, max: 20 }) }), { minLength: 1, maxLength: 60 }),
       fc.constantFrom(50, 90, 99, 99.9),

@@ -81,7 +81,7 @@ export class Rewriter {
   private async work(): Promise<void> {
     const { cluster, machine, random } = this;
     const isCheckpointing = () => machine.server?.store.checkpointer.running === true;
-    for (let readIn = machine.incarnation; !this.isStopped; ) {
+    for (let readIn = machine.incarnation; !this.isStopped;) {
       const wasCheckpointing = isCheckpointing();
       await until(cluster, () => !wasCheckpointing && isCheckpointing(), random.next() * PAUSE_MS, 1);
       const { incarnation } = machine;

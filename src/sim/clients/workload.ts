@@ -28,26 +28,7 @@ import { addElement, HOT_DOCUMENT, increment, readDocument } from './documents.t
 import { Messages, readNumber } from './messages.ts';
 
 export type KeyClass =
-  | 'r'
-  | 'c'
-  | 'x'
-  | 'd'
-  | 'a'
-  | 'e'
-  | 'm'
-  | 'h'
-  | 'f'
-  | 'l'
-  | 't'
-  | 'q'
-  | 'z'
-  | 's'
-  | 'o'
-  | 'p'
-  | 'j'
-  | 'g'
-  | 'n'
-  | 'u';
+  'r' | 'c' | 'x' | 'd' | 'a' | 'e' | 'm' | 'h' | 'f' | 'l' | 't' | 'q' | 'z' | 's' | 'o' | 'p' | 'j' | 'g' | 'n' | 'u';
 
 export interface WorkloadOptions {
   clients: number;

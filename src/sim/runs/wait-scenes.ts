@@ -192,7 +192,7 @@ export const WAIT_SCENES: readonly WaitScene[] = [
     options: { nodes: 3 },
     async play(s) {
       // In about a third of the rounds, no other command meets the rerun.
-      for (const before = timesWaited.rerun; timesWaited.rerun === before; ) await rejectWrite(s);
+      for (const before = timesWaited.rerun; timesWaited.rerun === before;) await rejectWrite(s);
     },
   },
 ];

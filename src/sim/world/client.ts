@@ -17,9 +17,7 @@ import { hangUpInTurns, SimTransport } from './transport.ts';
 export type Reply = string | number | null | Reply[];
 
 export type Outcome =
-  | { kind: 'ok'; reply: Reply }
-  | { kind: 'error'; message: string }
-  | { kind: 'unknown'; message: string };
+  { kind: 'ok'; reply: Reply } | { kind: 'error'; message: string } | { kind: 'unknown'; message: string };
 
 /** Error replies that promise that nothing was done and nothing will be, apart from those that clients repeat. */
 const CERTAIN =

@@ -61,7 +61,7 @@ export class Voters {
   }
 
   pass(ms: number): void {
-    for (const end = this.now + ms; this.now < end; ) {
+    for (const end = this.now + ms; this.now < end;) {
       const works = this.due.get(++this.now);
       if (works !== undefined) for (const work of works) work();
       this.due.delete(this.now);

@@ -128,7 +128,7 @@ export async function wouldExceed(store: Store, places: readonly KeyPlace[], max
  */
 export async function* withHeads<T extends KeyPlace>(store: Store, places: readonly T[]): AsyncGenerator<T[]> {
   const isCold = ({ db, key, slot }: KeyPlace) => !store.keys.isKnown(db, key, slot);
-  for (let rest = places; rest.length > 0; ) {
+  for (let rest = places; rest.length > 0;) {
     const count = rest.some(isCold) ? (await firstBatch(store, rest)).length : rest.length;
     const batch = rest.slice(0, count);
     rest = rest.slice(count);

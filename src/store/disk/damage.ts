@@ -7,7 +7,6 @@
  */
 
 import { OwnError, type ReplyError } from '../../base/errors.ts';
-import { getOrAdd } from '../../base/lists.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { DueRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
@@ -234,7 +233,7 @@ export class Damage {
    */
   heal(place: KeyPlace): Promise<void> {
     const name = nameOf(place.db.index, place.key);
-    return getOrAdd(this.healing, name, () => this.fetch(place).finally(() => this.healing.delete(name)));
+    return this.healing.getOrInsertComputed(name, () => this.fetch(place).finally(() => this.healing.delete(name)));
   }
 
   private async fetch(place: KeyPlace): Promise<void> {

@@ -109,7 +109,7 @@ function decodePage(row: EntryRow): Page {
   const isOrder = r.u8() === 1;
   const firsts: string[] = [];
   const numbers: number[] = [];
-  for (scratch.reset(); !r.done; ) {
+  for (scratch.reset(); !r.done;) {
     scratch.pos = r.varint();
     scratch.rawStr(r.str());
     firsts.push(scratch.latin1());

@@ -180,7 +180,7 @@ export class KeyCache {
   /** Loads keys a page at a time, and calls `use` for each. A collection that is larger than a page stays partial. */
   async loadEach(places: KeyPlace[], writes: boolean, use: (place: KeyPlace) => void): Promise<void> {
     const { keys } = this;
-    for (let at = 0; at < places.length; ) {
+    for (let at = 0; at < places.length;) {
       const some = places.slice(at, at + FETCH_KEYS.value).filter((p) => !keys.isAtHand(p));
       if (some.length > 0)
         await (writes ? this.loadForUse(some, true, PAGE_BYTES.value) : this.load(some, PAGE_BYTES.value));
@@ -273,7 +273,7 @@ export class KeyCache {
     this.queue = [];
     const places = queue.toReversed().flatMap((request) => request.places);
     try {
-      for (let at = 0; queue.length > 0; ) {
+      for (let at = 0; queue.length > 0;) {
         if (at > 0 && this.isOverfull) await this.whenNotOverfull();
         const end = await this.loadPage(places, at);
         do {

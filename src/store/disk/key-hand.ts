@@ -75,7 +75,7 @@ export class KeyHand {
     const at = (this.position = (this.position + this.stride) % this.positions);
     this.visitsInRound++;
     let low = 0;
-    for (let high = spans.length - 1; low < high; ) {
+    for (let high = spans.length - 1; low < high;) {
       const middle = (low + high + 1) >> 1;
       if (spans[middle].first <= at) low = middle;
       else high = middle - 1;

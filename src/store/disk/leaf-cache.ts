@@ -5,7 +5,6 @@
  * A leaf is unloaded only after its row is committed, and an absent leaf can't change. So no checkpoint touches the row
  * of an absent leaf, and a row whose version differs from the leaf's is damaged.
  */
-import { getOrAdd } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import { AbsentLeaves } from '../../crdt/btree/absent-leaves.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
@@ -102,7 +101,7 @@ export class LeafCache {
   }
 
   private share(x: Leaf | AbsentLeaves, begin: () => Promise<void>): Promise<void> {
-    return getOrAdd(this.reads, x, () => begin().finally(() => this.reads.delete(x)));
+    return this.reads.getOrInsertComputed(x, () => begin().finally(() => this.reads.delete(x)));
   }
 
   private async readAll(o: StoredKey, absent: AbsentLeaves): Promise<void> {

@@ -53,7 +53,7 @@ export class ListedKeys {
     const starts = new Int32Array(SLOTS + 1);
     const sorted = new Array<ListedKey>(list.length);
     const inSteps = async (step: (listed: ListedKey) => void): Promise<void> => {
-      for (let at = 0; at < list.length; ) {
+      for (let at = 0; at < list.length;) {
         const end = at + CHECKPOINT_SORT_OBJECTS.cap(list.length - at);
         for (; at < end; at++) step(list[at]);
         if (this.task.mustYield()) await this.task.turn();

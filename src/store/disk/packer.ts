@@ -75,7 +75,7 @@ export class Packer {
     let looked = 0;
     // The bound keeps one step from examining the same objects repeatedly when there are few partitions.
     const shards = PACK_STEP_SHARDS.cap(partitions + databases.length);
-    for (let n = 0; n < shards && !PACK_STEP_OBJECTS.countIf(looked >= most); ) {
+    for (let n = 0; n < shards && !PACK_STEP_OBJECTS.countIf(looked >= most);) {
       const db = databases[Math.floor(this.packHand / partitions) % databases.length];
       if (db.keys === 0) {
         this.moveHand(Math.floor(this.packHand / partitions + 1) * partitions);

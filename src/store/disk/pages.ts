@@ -44,7 +44,7 @@ export async function* entryPages(
   after: EntryRow | null = null,
 ): AsyncGenerator<EntryRow[]> {
   const read = (most: number, maxBytes?: number) => engine.entries(db, pos, key, after, most, maxBytes);
-  for (let most = ENTRY_PAGE_ROWS.value; ; ) {
+  for (let most = ENTRY_PAGE_ROWS.value; ;) {
     const { rows, count } = await readPage(most, read);
     yield rows;
     if (!ENTRY_PAGE_ROWS.countIf(rows.length >= count)) return;

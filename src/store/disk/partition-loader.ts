@@ -97,7 +97,7 @@ export class PartitionLoader {
     const { keys } = this;
     await keys.catchUpAll();
     const above: KeyPlace[] = [];
-    for (let from = db.shards.every((shard) => shard.complete) ? POSITIONS : 0; from < POSITIONS; ) {
+    for (let from = db.shards.every((shard) => shard.complete) ? POSITIONS : 0; from < POSITIONS;) {
       const { rows, next } = await readRange(this.engine, db.index, from, POSITIONS, RANGE_PAGE_ROWS.value);
       for (const row of rows)
         if (highestTimestampOfRow(row) > floor) above.push({ db, key: row.key, slot: keys.groups.slotOf(row.key) });
@@ -118,7 +118,7 @@ export class PartitionLoader {
   loadSlots(db: Database, first: number, last: number, task?: Task): Promise<void> {
     const end = firstPositionOfSlot(last);
     return this.rows.trackRead(async (read) => {
-      for (let from = firstPositionOfSlot(first); from < end; ) {
+      for (let from = firstPositionOfSlot(first); from < end;) {
         const most = task?.pieceOf(RANGE_PAGE_ROWS.value, START_PAGE_ROWS) ?? RANGE_PAGE_ROWS.value;
         const { rows, next } = await readRange(this.engine, db.index, from, end, most);
         for (const row of rows) {
@@ -167,7 +167,7 @@ export class PartitionLoader {
     const { first, span } = partitionRange(partition, keys.partitions);
     const [{ groups }, former, filter] = [keys, shard.filter, new BloomFilter()];
     return this.rows.trackRead(async (read) => {
-      for (let from = first; !this.cache.isStopped; ) {
+      for (let from = first; !this.cache.isStopped;) {
         const page = await engine.rowNames(db.index, from, first + span, NAMES_PER_PAGE);
         for (const { key } of page) filter.add(key);
         if (page.length === 0) break;

@@ -93,7 +93,7 @@ export class Pruner {
     names.sort((a, b) => Number(b.prefix === ORDER) - Number(a.prefix === ORDER) || a.row - b.row);
     const job: Job = { state, survivors, row, directory: await this.directoryOf(row) };
     try {
-      for (let at = 0; at < names.length; ) at = await this.pruneSome(job, names, at);
+      for (let at = 0; at < names.length;) at = await this.pruneSome(job, names, at);
     } finally {
       survivors.forgetDeletedRows();
     }

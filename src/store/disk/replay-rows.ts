@@ -55,7 +55,7 @@ export async function* readForReplay(
     const o = outline && cache.rows.objectOf(row, outline);
     return o !== null && o.type !== DOCUMENT && (await readLeaves(row, o)) ? o : null;
   };
-  for (let at = 0; at < positions.length; ) {
+  for (let at = 0; at < positions.length;) {
     const some = positions.subarray(at, at + FETCH_KEYS.cap(positions.length - at));
     const { rows, count } = await cache.rows.pageAt([...some].flatMap((pos) => [db.index, pos]));
     for (const row of rows.toSorted((a, b) => a.pos - b.pos)) {

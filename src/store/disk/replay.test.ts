@@ -4,7 +4,7 @@
  * journal stays until all of it has been applied.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
@@ -129,7 +129,7 @@ scaledTest(
   async () => {
     let everBehind = 0;
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         ops,
         ops,
         ops,
@@ -280,7 +280,7 @@ test('a damaged row holds up no replay, and an overwrite in the journal replaces
   await time.during(store.close());
 });
 
-scaledTest('a compact record that is read in place says what the general reader says', () => {
+scaledTest('a compact record that is read in place says what the general reader says', async () => {
   const compact = new CompactRecord();
   const actors = [actorNumber('actor--1'), actorNumber('actor--2')];
   const number = fc.oneof(
@@ -289,7 +289,7 @@ scaledTest('a compact record that is read in place says what the general reader 
   );
   const text = fc.string({ maxLength: 200 }).map((s) => Buffer.from(s, 'utf8').latin1Slice());
   const record = fc.tuple(fc.boolean(), text, fc.nat(1), fc.tuple(number, number, number), number, text, fc.double());
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(record, { minLength: 1, maxLength: 5 }), fc.nat(), fc.nat(255), (records, where, byte) => {
       const w = new ByteWriter();
       for (const [isStep, key, actor, timestamps, deadline, value, sum] of records) {

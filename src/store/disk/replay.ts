@@ -123,7 +123,7 @@ export class Replay {
     const block = this.blocks.add(seq, bytes);
     const { start, end } = block;
     try {
-      for (let at = this.addCompact(block.buf, block.from, end, start); at < end; ) {
+      for (let at = this.addCompact(block.buf, block.from, end, start); at < end;) {
         await this.addOther(block.buf, at, start + at, swaps);
         at = this.addCompact(block.buf, this.record.end, end, start);
       }

@@ -5,7 +5,7 @@
  * come and go often, because a node that is alone forgets what they were.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { RowBatch } from '../../ports/engine.ts';
 import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
@@ -232,7 +232,7 @@ const FAILED_ONCE: string[][] = [
 
 for (const [name, way] of Object.entries(WAYS))
   (way.atStart === way.later ? scaledTest : longTest)(`a start shows what was shown before it, ${name}`, async () => {
-    const property = fc.asyncProperty(lines, async (all) => {
+    const property = fc.property(lines, async (all) => {
       const node = new Node(way);
       await node.start();
       for (const line of [...all, 'restart', 'fold', 'restart']) await node.step(line);

@@ -146,7 +146,7 @@ export class RowEncoder {
     const { writer } = this;
     for (const { object, rows } of this.pendingEntries.splice(0)) {
       const key = [object.db, positionOf(object.slot, object.key), 0, object.key.length];
-      for (let at = 0; at < rows.count; ) {
+      for (let at = 0; at < rows.count;) {
         const batch = this.newBatch();
         writer.rawStr(object.key);
         const end = at + ENTRY_ROWS.cap(rows.count - at);

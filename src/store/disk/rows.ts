@@ -8,7 +8,6 @@
 
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { tryOr } from '../../base/errors.ts';
-import { groupBy } from '../../base/lists.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
@@ -147,8 +146,8 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadSt
       else if (!insertEntry(state, e)) return read;
     }
   // In a leaf of the order by score, each record starts with its item's field, whose first byte gives the kind.
-  for (const [kind, some] of groupBy(leaves, kindOfLeaf))
-    state.adoptLeaves(kind, some, groupBy(orders, firstOfRest).get(kind) ?? []);
+  for (const [kind, some] of Map.groupBy(leaves, kindOfLeaf))
+    state.adoptLeaves(kind, some, Map.groupBy(orders, firstOfRest).get(kind) ?? []);
   return read;
 }
 

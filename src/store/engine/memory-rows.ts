@@ -6,7 +6,7 @@
  */
 
 import { ByteReader } from '../../base/bytes.ts';
-import { bisect, getOrAdd, sumOf } from '../../base/lists.ts';
+import { bisect, sumOf } from '../../base/lists.ts';
 import { SORTABLE_BYTES, sortableBytes } from '../../causality/dot.ts';
 import { BTree, type Codec, Cursor } from '../../crdt/btree/btree.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
@@ -118,7 +118,7 @@ export class Rows {
   private readonly tables = new Map<number, Table>();
 
   private table(db: number): Table {
-    return getOrAdd(this.tables, db, () => new Table());
+    return this.tables.getOrInsertComputed(db, () => new Table());
   }
 
   /**

@@ -106,7 +106,7 @@ function putTimestamps(w: ByteWriter, actor: number, to: number, from: number, s
 export function dropWrites(w: ByteWriter, offset: number): void {
   const { buf, pos: end } = w;
   w.pos = offset;
-  for (let at = offset; at < end; ) {
+  for (let at = offset; at < end;) {
     const next = at + 4 + buf.readUInt32LE(at);
     const kind = buf[at + 4] & ~WIDE_DATABASES;
     if (kind !== KEY_EVENT && kind !== OVERWRITE && kind !== STEP) w.pos += buf.copy(buf, w.pos, at, next);

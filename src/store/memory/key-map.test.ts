@@ -2,7 +2,7 @@
 /** Tests that `KeyMap` has the same content and iteration order as a `Map` after any sequence of operations. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { KeyMap, secretHash } from './key-map.ts';
 
 interface Thing {
@@ -16,13 +16,13 @@ function same(map: KeyMap<Thing>, model: Map<string, Thing>): void {
   assert.deepEqual([...map.keys()], [...model.keys()]);
 }
 
-test('a KeyMap behaves like a Map', () => {
+test('a KeyMap behaves like a Map', async () => {
   const key = fc.oneof(
     fc.string({ unit: 'binary-ascii', maxLength: 9 }),
     fc.integer({ min: 0, max: 60 }).map((n) => `key:${n}`),
   );
   const step = fc.record({ what: fc.constantFrom('set', 'set', 'set', 'delete', 'delete', 'get'), key });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 400 }), (steps) => {
       const map = new KeyMap<Thing>();
       const model = new Map<string, Thing>();

@@ -89,7 +89,7 @@ export class LatestInterval {
     const end = at + packedContextBytes(buf, at);
     this.actor = actor;
     this.from = this.to = 0;
-    for (let p = at + ENCODING_AT + 1; p < end; ) {
+    for (let p = at + ENCODING_AT + 1; p < end;) {
       const start = p;
       const lengthAt = (p += ACTOR_BYTES + HLC_BYTES);
       let length = buf[p] & 127;

@@ -164,7 +164,7 @@ export function omitsValue(buf: Buffer, at: number): boolean {
 export function unpackEntries(buf: Buffer, at: number, context: Context, value: string): KeyState {
   const s = new KeyState(context);
   const siblings: Entry[] = [];
-  for (const r = new ByteReader(buf, at + FIRST_ENTRY_AT, at + packedEntriesBytes(buf, at)); !r.done; ) {
+  for (const r = new ByteReader(buf, at + FIRST_ENTRY_AT, at + packedEntriesBytes(buf, at)); !r.done;) {
     let e = decodeEntry(r);
     if (e.field === REGISTER && omitsValue(buf, at)) e = withData(e, value);
     // `insert` puts an entry before its siblings, so the siblings of each field are inserted in reverse order.
@@ -450,7 +450,7 @@ export class PackedEntries {
   private total(): number {
     const base = this.latest(REGISTER_CODE);
     let total = base < 0 ? 0 : this.integerData(base);
-    for (let i = 0; i < this.count; ) {
+    for (let i = 0; i < this.count;) {
       let run = i++;
       if (this.kind(run) !== INCREMENT_CODE) continue;
       for (; i < this.count && this.hasField(i, this.buf, this.starts[run]); i++)

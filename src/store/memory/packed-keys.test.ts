@@ -6,7 +6,7 @@
  * - A record is freed only when it no longer represents its key and no list holds its address.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
 import { NONE, STRING } from '../../crdt/core/kinds.ts';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
@@ -89,8 +89,8 @@ const timestamp = fc.oneof(
   fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }),
 );
 
-scaledTest('packing and unpacking an object preserves its content', () => {
-  fc.assert(
+scaledTest('packing and unpacking an object preserves its content', async () => {
+  await fc.assert(
     fc.property(
       fc.record({
         key: text(60),
@@ -213,7 +213,7 @@ test('keys without a packed form are not packed', () => {
 
 type Step = { op: 'put' | 'grow' | 'remove' | 'look' | 'rush' | 'drop'; key: number; size: number };
 
-scaledTest('the index of records behaves like a map with insertion order', () => {
+scaledTest('the index of records behaves like a map with insertion order', async () => {
   const step: fc.Arbitrary<Step> = fc.record({
     op: fc.constantFrom(
       'put' as const,
@@ -227,7 +227,7 @@ scaledTest('the index of records behaves like a map with insertion order', () =>
     key: fc.nat(40),
     size: fc.constantFrom(0, 1, 30, 200, 900),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 120, size: 'max' }), (list) => {
       const table = new Table();
       const { keys } = table;
@@ -328,9 +328,9 @@ test('records that collide in the hash table are told apart', () => {
   }
 });
 
-scaledTest('a listed record stays until its last list is processed, and is freed once', () => {
+scaledTest('a listed record stays until its last list is processed, and is freed once', async () => {
   const lists = [LISTED_DIRTY, LISTED_STALE, LISTED_CHECKPOINT];
-  fc.assert(
+  await fc.assert(
     fc.property(fc.subarray(lists), fc.shuffledSubarray(lists, { minLength: 3 }), fc.nat(3), (named, order, when) => {
       const keys = new Table().keys;
       const a = make(keys, 'k', 'v');

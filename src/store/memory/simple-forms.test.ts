@@ -5,7 +5,7 @@
  * counts and memory accounting are compared with totals recomputed from all keys in memory and all rows.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
@@ -589,7 +589,7 @@ for (const sole of [true, false]) {
     `${where}: keys change their form at any moment of a checkpoint, and the accounting is right`,
     async () => {
       await fc.assert(
-        fc.asyncProperty(ops, async (list) => {
+        fc.property(ops, async (list) => {
           const time = new VirtualTime();
           const engine = new StoppingEngine();
           const driver = new Driver(await open(engine, time, sole), engine, time);
@@ -608,7 +608,7 @@ for (const sole of [true, false]) {
 
   scaledTest(`${where}: a crash at any moment of a checkpoint loses nothing that was in the journal`, async () => {
     await fc.assert(
-      fc.asyncProperty(ops, async (list) => {
+      fc.property(ops, async (list) => {
         const time = new VirtualTime();
         const engine = new StoppingEngine();
         const driver = new Driver(await open(engine, time, sole), engine, time);

@@ -4,7 +4,7 @@
  * released.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { longTest, runs, scaledTest, test } from '../../sim/effort.ts';
 import { MAX_RECORD_BYTES, Slab } from './slab.ts';
 
@@ -77,8 +77,8 @@ const bytes = fc.oneof(
   fc.integer({ min: 1, max: 2048 }),
 );
 
-scaledTest('records never overlap, and all memory is freed except one chunk per size class', () => {
-  fc.assert(
+scaledTest('records never overlap, and all memory is freed except one chunk per size class', async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.record({ give: fc.boolean(), which: fc.nat(), bytes, times: fc.constantFrom(1, 1, 3, 700) }), {
         maxLength: 60,

@@ -75,7 +75,7 @@ export class EditedBytes implements LazyEntries {
 
   entries(): Entry[] {
     const list: Entry[] = [];
-    for (const r = new ByteReader(this.buf, this.start, this.start + this.bytes); !r.done; ) list.push(decodeEntry(r));
+    for (const r = new ByteReader(this.buf, this.start, this.start + this.bytes); !r.done;) list.push(decodeEntry(r));
     return list;
   }
 

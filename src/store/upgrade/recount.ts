@@ -32,7 +32,7 @@ export async function recount(engine: Engine, keys: Keyspace, meta: RowsMeta, ma
     if (floor !== meta.floors[db.index]) continue;
     const byPartition = new Array<number>(keys.partitions).fill(0);
     let expires = 0;
-    for (let at = 0; at < POSITIONS; ) {
+    for (let at = 0; at < POSITIONS;) {
       if (!mayGoOn()) return;
       const { rows, next } = await readRange(engine, db.index, at, POSITIONS, PAGE_ROWS);
       for (const row of rows) {

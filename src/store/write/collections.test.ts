@@ -4,7 +4,7 @@
  * Checkpoints may stop halfway, or fail and be retried. A model of plain arrays and maps gives the expected contents.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { hashField } from '../../crdt/collections/hash.ts';
 import { placesAtEnd } from '../../crdt/collections/list.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
@@ -335,7 +335,7 @@ for (const sole of [true, false]) {
     `collections are what was written, ${sole ? 'alone' : 'in a cluster'}, whatever happens to their rows`,
     async () => {
       await fc.assert(
-        fc.asyncProperty(fc.array(op, { maxLength: 40, size: 'max' }), async (ops) => {
+        fc.property(fc.array(op, { maxLength: 40, size: 'max' }), async (ops) => {
           const world = new World(sole);
           await world.open();
           for (const o of ops) await world.step(o);

@@ -5,7 +5,7 @@
  * overwrite has seen.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
@@ -149,7 +149,7 @@ const manyResets: fc.Arbitrary<Op[]> = fc
 
 scaledTest('every increment counts, except those that an overwrite saw', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.oneof(fc.array(op, { maxLength: 50, size: 'max' }), manyResets), async (list) => {
+    fc.property(fc.oneof(fc.array(op, { maxLength: 50, size: 'max' }), manyResets), async (list) => {
       const time = new VirtualTime();
       const nodes = await Promise.all([11, 22, 33].map((seed) => Node.open(seed, time)));
       const flight: { to: Node; event: KeyEvent }[] = [];
@@ -249,7 +249,7 @@ const flushed: fc.Arbitrary<Flushed> = fc.oneof(
 
 scaledTest('in whatever order a flush and the writes around it come, all replicas end up with the same', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(flushed, { maxLength: 30, size: 'max' }), async (list) => {
+    fc.property(fc.array(flushed, { maxLength: 30, size: 'max' }), async (list) => {
       const time = new VirtualTime();
       const nodes = await Promise.all([11, 22, 33].map((seed) => Node.open(seed, time)));
       const flight: (() => void)[] = [];

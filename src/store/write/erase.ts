@@ -15,7 +15,6 @@
  * In every way, the entries that the writes added are gone, and the rollback itself adds no dot to the context.
  */
 import { assert } from '../../base/assert.ts';
-import { groupBy } from '../../base/lists.ts';
 import { Context } from '../../causality/context.ts';
 import { subtractDecimals } from '../../crdt/core/decimals.ts';
 import { Entry } from '../../crdt/core/entry.ts';
@@ -130,7 +129,7 @@ export function rewind(keys: WritableKeyspace, writes: readonly UndoRecord[]): v
 export function changesByKey(commands: readonly (UndoRecord | null)[]): UndoRecord[][] {
   const changes: UndoRecord[] = [];
   for (const latest of commands) for (let change = latest; change !== null; change = change.next) changes.push(change);
-  return [...groupBy(changes, ({ o }) => `${o.db}:${o.key}`).values()];
+  return [...Map.groupBy(changes, ({ o }) => `${o.db}:${o.key}`).values()];
 }
 
 /** Repeats a rollback from its journal record, unless a flush has since deleted all the writes that it concerns. */

@@ -4,7 +4,7 @@
  * path, and another store that applies their records as general events must reach the same states and checksums.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { encodeEntries } from '../../crdt/state/encoding.ts';
@@ -196,7 +196,7 @@ for (const sole of [true, false])
       async () => {
         let packed = 0;
         await fc.assert(
-          fc.asyncProperty(lines(own, false, LARGE[type]), async (all) => {
+          fc.property(lines(own, false, LARGE[type]), async (all) => {
             packed += await play(all, sole);
           }),
           { numRuns: RUNS },
@@ -224,7 +224,7 @@ for (const sole of [true, false])
     `a counter that is written as bytes is what events make of it, ${sole ? 'alone' : 'in a cluster'}`,
     async () => {
       await fc.assert(
-        fc.asyncProperty(lines(string), async (all) => void (await play(all, sole))),
+        fc.property(lines(string), async (all) => void (await play(all, sole))),
         { numRuns: RUNS },
       );
     },
@@ -239,7 +239,7 @@ const TWO_DEADLINES = ['SADD k a', 'note', 'EXPIRE k 1000', 'EXPIRE k 1000', 're
 for (const [type, own] of Object.entries({ hash, set, zset, list, string }))
   testIf(own === set)(`what has been written to a ${type} as bytes is undone as events are`, async () => {
     await fc.assert(
-      fc.asyncProperty(lines(own, true, LARGE[type]), async (all) => void (await play(all, false))),
+      fc.property(lines(own, true, LARGE[type]), async (all) => void (await play(all, false))),
       { numRuns: RUNS, examples: [[TWO_DEADLINES]] },
     );
   });
@@ -259,7 +259,7 @@ for (const [type, own] of Object.entries({ hash, set, zset, list, string }))
       // OBJECT is left out, because a string's encoding is not part of its state and an undo does not restore it.
       const line = fc.oneof(own, own, own, any, rare, words(is('DEL'), key)).filter((l) => !l.startsWith('OBJECT'));
       const script = fc.tuple(fc.array(line, { maxLength: 6 }), fc.boolean());
-      const property = fc.asyncProperty(fc.array(script, { maxLength: 12, size: 'max' }), async (scripts) => {
+      const property = fc.property(fc.array(script, { maxLength: 12, size: 'max' }), async (scripts) => {
         const time = new VirtualTime();
         const [one, plain, replayed] = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time, true)));
         const { keys } = one.store;

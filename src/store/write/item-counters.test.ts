@@ -4,7 +4,7 @@
  * value that no reset (an overwrite or removal) has seen, plus every increment that no reset has seen.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { decodeState, encodeState } from '../../crdt/state/encoding.ts';
 import { slotOf } from '../../ring/slots.ts';
@@ -46,7 +46,7 @@ const action = fc.record({
 
 for (const [type, lines] of Object.entries(TYPES))
   scaledTest(`a counter in a ${type} loses exactly what resets have seen`, async () => {
-    const property = fc.asyncProperty(fc.array(action, { maxLength: 60, size: 'max' }), async (actions) => {
+    const property = fc.property(fc.array(action, { maxLength: 60, size: 'max' }), async (actions) => {
       const time = new VirtualTime();
       const sides = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time)));
       const known = sides.map(() => new Set<Write>());

@@ -6,7 +6,6 @@
  * with dots of their own, and each group then gets a position that lacks the dots of the entries it still waits for.
  */
 import { keyTooLarge } from '../../base/errors.ts';
-import { groupBy } from '../../base/lists.ts';
 import { Context } from '../../causality/context.ts';
 import { lastIdOf, type StreamId } from '../../crdt/collections/stream.ts';
 import { encodePositions, positionAt } from '../../crdt/collections/stream-groups.ts';
@@ -40,7 +39,7 @@ export function lateSetsOf({ wholeKeyBytes }: WritableKeyspace, groups: readonly
     for (const field of late) if (!waiting.get(field)?.push(i)) waiting.set(field, [i]);
     if (waiting.size * REWRITE_BYTES > wholeKeyBytes) throw keyTooLarge(wholeKeyBytes);
   }
-  return groupBy(waiting.keys(), (field) => JSON.stringify(waiting.get(field)));
+  return Map.groupBy(waiting.keys(), (field) => JSON.stringify(waiting.get(field)));
 }
 
 /** Corrects the groups of `copy`, which the write with the timestamp `copiedAt` has just made. */

@@ -4,7 +4,7 @@
  * which takes the general path. Both must give the same replies, write the same records and hold the same states.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Entry } from '../../crdt/core/entry.ts';
@@ -67,7 +67,7 @@ function prepare(keys: WritableKeyspace, usesBytes: boolean): void {
 
 scaledTest('a counter that three actors change as bytes is what they make of an object', async () => {
   let [madeInPlace, takenInPlace] = [0, 0];
-  const property = fc.asyncProperty(STEPS, fc.nat(4), async (steps, kind) => {
+  const property = fc.property(STEPS, fc.nat(4), async (steps, kind) => {
     const { made, taken } = await playTwins(steps, { prepare, isInPlace: hasEntries, hasSoleMember: kind === 0 });
     madeInPlace += made;
     takenInPlace += taken;
@@ -76,7 +76,7 @@ scaledTest('a counter that three actors change as bytes is what they make of an 
   assert.ok(Math.min(madeInPlace, takenInPlace) > RUNS, `${madeInPlace} made and ${takenInPlace} taken in place`);
 });
 
-scaledTest('packed entries show the result of the latest step just when a state does', () => {
+scaledTest('packed entries show the result of the latest step just when a state does', async () => {
   const actors = ['\xffaaaaaaa', 'bbbbbbbb', 'bbbbbbba'].map(actorNumber);
   // Timestamps have sixteen digits from 2027 on, and they are sorted as text, so try both lengths.
   const dot = fc.tuple(fc.constantFrom(...actors), fc.constantFrom(36, 1e15 - 1, 1e15, 2 ** 53 - 2));
@@ -97,7 +97,7 @@ scaledTest('packed entries show the result of the latest step just when a state 
     assert.equal(String(entries.counterValue()), counterValue(s, base < 0 ? null : entries.entry(base).data));
     if (isOnBasis) assert.equal(entries.counterValue(), -77);
   });
-  fc.assert(property, { numRuns: 5 * RUNS });
+  await fc.assert(property, { numRuns: 5 * RUNS });
 });
 
 /** Runs a command on each store concurrently: no store has received the others' writes when it runs the command. */

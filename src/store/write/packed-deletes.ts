@@ -68,7 +68,7 @@ export class PackedDeletes {
       return parseLongDouble(text) !== null;
     }
     if (!COUNTING_TYPES.includes(packed.type(address))) return false;
-    for (const items = packed.itemsInPlace(address); items.next(); ) if (plainNumber(items) === null) return true;
+    for (const items = packed.itemsInPlace(address); items.next();) if (plainNumber(items) === null) return true;
     return false;
   }
 

@@ -5,7 +5,7 @@
  * (`sim/twin-stores.ts`).
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { EDITS_BEFORE_FOLD } from '../../base/limits.ts';
 import { isEdited } from '../../crdt/strings/edit-log.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
@@ -51,7 +51,7 @@ async function compare(
       });
     }
   };
-  const property = fc.asyncProperty(steps, async (all) => void (await playTwins(all, { prepare })));
+  const property = fc.property(steps, async (all) => void (await playTwins(all, { prepare })));
   await fc.assert(property, { numRuns });
   assert.ok(Math.min(...taken) > numRuns / 3, `the fast paths were taken ${taken} times`);
 }

@@ -4,7 +4,7 @@
  * writes as general events, and the two must hold the same state after each write.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
@@ -73,7 +73,7 @@ for (const [type, lines] of Object.entries(LINES))
     `a ${type} that three actors write as bytes is what their events make of it`,
     async () => {
       let inPlace = 0;
-      const property = fc.asyncProperty(stepsOf(lines), async (steps) => {
+      const property = fc.property(stepsOf(lines), async (steps) => {
         const time = new VirtualTime();
         const sides = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time)));
         const mirrors = await Promise.all([4, 5, 6].map((seed) => Side.open(seed, time)));

@@ -5,7 +5,7 @@
  */
 
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { EDITS_BEFORE_FOLD } from '../../base/limits.ts';
 import { editsOf } from '../../crdt/strings/edit-log.ts';
 import { HyperLogLog } from '../../crdt/strings/hyperloglog.ts';
@@ -64,7 +64,7 @@ for (const [name, line, base] of SUBJECTS)
     async () => {
       const step = fc.record({ who: fc.nat(2), line, next: fc.nat(30) });
       let folded = 0;
-      const property = fc.asyncProperty(fc.array(step, { minLength: 100, maxLength: 250 }), async (steps) => {
+      const property = fc.property(fc.array(step, { minLength: 100, maxLength: 250 }), async (steps) => {
         const time = new VirtualTime();
         const one = await Side.open(9, time, true);
         const sides = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time)));

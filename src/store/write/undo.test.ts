@@ -4,7 +4,7 @@
  * whatever was written before, between and after them.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -186,7 +186,7 @@ const LEFT_BY_DELETION: Step[] = [
 
 scaledTest('what is undone, in whatever order, might as well never have been', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 12 }), fc.boolean(), async (script, sole) => {
+    fc.property(fc.array(step, { minLength: 1, maxLength: 12 }), fc.boolean(), async (script, sole) => {
       const steps = closed(script);
       const real = await setUp(sole);
       const oracle = await setUp(sole);
@@ -246,7 +246,7 @@ const onField = (...ops: ('put' | 'increment' | 'date')[]): OnHash[] => ops.map(
 scaledTest('all that has been done to a collection since some moment is undone, the latest first', async () => {
   const writes = fc.array(onHash, { maxLength: 8 });
   await fc.assert(
-    fc.asyncProperty(writes, writes, fc.constantFrom('one by one', 'doomed', 'whole'), async (before, since, how) => {
+    fc.property(writes, writes, fc.constantFrom('one by one', 'doomed', 'whole'), async (before, since, how) => {
       const { keys, db, write, noted, undo, object } = await setUp();
       let n = 0;
       const run = (w: OnHash) => {
@@ -410,7 +410,7 @@ scaledTest(
   async () => {
     const op = fc.record({ by: fc.integer({ min: -9, max: 9 }), order: fc.nat(99), isUndone: fc.boolean() });
     await fc.assert(
-      fc.asyncProperty(fc.array(op, { minLength: 1, maxLength: 8 }), fc.boolean(), async (ops, isNew) => {
+      fc.property(fc.array(op, { minLength: 1, maxLength: 8 }), fc.boolean(), async (ops, isNew) => {
         const { keys, db, noted, undo } = await setUp();
         const field = hashField('f');
         const change = (work: (c: CollectionChange) => void) => {
@@ -537,7 +537,7 @@ scaledTest(
   async () => {
     const writes = fc.array(step, { maxLength: 6 }).map((steps) => steps.map((s) => s.write));
     await fc.assert(
-      fc.asyncProperty(writes, writes, fc.boolean(), async (before, since, isDeleted) => {
+      fc.property(writes, writes, fc.boolean(), async (before, since, isDeleted) => {
         const { store, time, engine, keys, db, write, noted, object } = await setUp();
         const run = (w: Write) => {
           if (w.op === 'set') write.set(w.value, w.deadline);
@@ -688,7 +688,7 @@ scaledTest(
   async () => {
     let erasures = 0;
     await fc.assert(
-      fc.asyncProperty(fc.constantFrom(LIST, HASH, STRING), moves, async (type, script) => {
+      fc.property(fc.constantFrom(LIST, HASH, STRING), moves, async (type, script) => {
         let disk = new Disk();
         let node = await nodeOn(disk);
         const peer = await nodeOn(new Disk(), 8);
@@ -738,7 +738,7 @@ scaledTest(
             const at = w.pos;
             peer.hlc.observe(node.hlc.current());
             writeTo(peer, type, n);
-            for (let start = at; move === 'theirs' && start < w.pos; ) {
+            for (let start = at; move === 'theirs' && start < w.pos;) {
               const end = start + 4 + w.buf.readUInt32LE(start);
               applyRecord(keys, w.buf, start, end, 0, false);
               start = end;

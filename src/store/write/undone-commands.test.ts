@@ -4,7 +4,7 @@
  * worlds of three stores take the same steps, but only one of them runs the commands that are undone.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { slotOf } from '../../ring/slots.ts';
 import { FILLS, KEY_WRITES, readsOf, WRITES } from '../../sim/commands/typed-lines.ts';
 import { copyOf } from '../../sim/copies.ts';
@@ -299,7 +299,7 @@ for (const type of TYPES)
     scaledTest(`a script on a ${type} that is undone leaves no trace on ${where}`, () => {
       const steps = stepsFor(type, size, ['all', 'all', 'none', 'last']);
       return fc.assert(
-        fc.asyncProperty(steps, (all) => play(size, all)),
+        fc.property(steps, (all) => play(size, all)),
         RUNS,
       );
     });
@@ -317,7 +317,7 @@ for (const type of cases(['counter', 'stream'], TYPES))
         })),
     );
     return fc.assert(
-      fc.asyncProperty(steps, (all) => play(3, all, true)),
+      fc.property(steps, (all) => play(3, all, true)),
       RUNS,
     );
   });

@@ -51,7 +51,7 @@ function longest(a, b) {
           ? lengths[(i + 1) * width + k + 1] + 1
           : Math.max(lengths[(i + 1) * width + k], lengths[i * width + k + 1]);
   const kept = new Set();
-  for (let i = 0, k = 0; i < a.length && k < b.length; ) {
+  for (let i = 0, k = 0; i < a.length && k < b.length;) {
     if (a[i] === b[k]) {
       kept.add(i++);
       k++;

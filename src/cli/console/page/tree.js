@@ -30,7 +30,7 @@ function endOfPart(name, from, separators) {
  */
 function longestPrefix(prefix, keys, separators) {
   const [first] = keys;
-  for (let from = prefix.length; ; ) {
+  for (let from = prefix.length; ;) {
     const end = endOfPart(first, from, separators);
     const part = first.slice(from, end);
     if (end < 0 || !keys.every((key) => key.startsWith(part, from))) return first.slice(0, from);

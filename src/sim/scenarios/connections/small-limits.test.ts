@@ -14,7 +14,7 @@ test('clients that wait for the journal continue as soon as it is written', () =
       const client = cluster.client();
       const { time, machines } = cluster;
       let longest = 0;
-      for (const end = time.monotonic() + 1000; time.monotonic() < end; ) {
+      for (const end = time.monotonic() + 1000; time.monotonic() < end;) {
         const began = time.monotonic();
         await client.call(machines[0].address, ['SET', 'key', 'x'.repeat(200)], 1000);
         longest = Math.max(longest, time.monotonic() - began);

@@ -17,7 +17,7 @@ for (const [nodes, fault] of [
         let repeats = 0;
         const produce = async (producer: number) => {
           const client = cluster.client();
-          for (let n = 0, at = producer; n < 40; ) {
+          for (let n = 0, at = producer; n < 40;) {
             const words = ['XADD', 'k', 'IDMP', `p${producer}`, `${n}`, '*', 'f', `${producer}:${n}`];
             const outcome = await client.call(machines[at % nodes].address, words, 300);
             if (outcome.kind === 'ok') told.set(`${producer}:${n++}`, String(outcome.reply));

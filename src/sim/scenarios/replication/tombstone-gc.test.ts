@@ -43,7 +43,7 @@ test('tombstones of all types go while another key of their partition is written
   play(async (s, call) => {
     await makeAndDelete(call, MAKERS.length);
     await s.sleep(19_000);
-    for (const until = s.time.monotonic() + 4000; s.time.monotonic() < until; ) await call('INCR hot');
+    for (const until = s.time.monotonic() + 4000; s.time.monotonic() < until;) await call('INCR hot');
     for (const m of s.cluster.machines) assert.equal(s.parts(m).repair.stats.reaped, MAKERS.length);
     assert.deepEqual(await rows(s), [['hot'], ['hot'], ['hot']]);
   }));
