@@ -16,7 +16,6 @@ import { temporaryDirectory } from '../harness/directories.ts';
 import { shared } from '../harness/scope.ts';
 import { startNode } from '../harness/start.ts';
 import { arrival, eventually } from '../harness/waiting.ts';
-import { blocksOf } from '../manual/pages.ts';
 import { kept, open, outcome, readyAgain } from './clients.ts';
 import { Relay } from './relay.ts';
 
@@ -430,15 +429,10 @@ longTest(
   },
 );
 
-test("with the manual's client, a lock of redis-semaphore survives a refresh in doubt", async (t) => {
-  const { node, redis, relays, cut } = await setUp(t);
-  const recipe = blocksOf('docs/CLIENTS.md', 'js').find((code) => code.includes('new Mutex'))!;
-  class OftenRefreshed extends Mutex {
-    constructor(client: GrammeClient, key: string) {
-      super(client, key, { lockTimeout: 60_000, refreshInterval: 20 });
-    }
-  }
-  const [locks, mutex] = new Function('redis', 'Mutex', `${recipe}; return [locks, mutex];`)(redis, OftenRefreshed);
+test('a lock of redis-semaphore survives a refresh whose reply is lost', async (t) => {
+  const { node, redis, relays, cut } = await setUp(t, { sessions: true });
+  const locks = redis.duplicate();
+  const mutex = new Mutex(locks, 'report', { lockTimeout: 60_000, refreshInterval: 20 });
   const codes: unknown[] = [];
   kept(t, locks).on('error', (error) => codes.push((error as { code?: string }).code));
   await mutex.acquire();
@@ -453,7 +447,7 @@ test("with the manual's client, a lock of redis-semaphore survives a refresh in 
   await eventually(() => assert.ok(locks.commandQueue.length > 1));
   await cut(locks);
   await isRefreshed();
-  assert.deepEqual([codes.includes('INDOUBT'), mutex.isAcquired], [true, true]);
+  assert.deepEqual([codes, mutex.isAcquired], [[], true]);
   await mutex.release();
   assert.equal(await node.call('EXISTS', 'mutex:report'), 0);
 });

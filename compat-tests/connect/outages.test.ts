@@ -48,11 +48,12 @@ test('a write gets its reply although no node could be reached for a moment', as
 longTest('the database outlasts outages, however it was chosen and whenever a command is made', async (t) => {
   const { node, redis, outage } = await setUp(t, { db: 2 });
   const early: Promise<unknown>[] = [];
-  redis.on('close', () => early.push(redis.incr('early')));
+  const writeAtClose = () => redis.once('close', () => early.push(redis.incr('early')));
   await redis.call('SELECT', 1);
+  writeAtClose();
   await outage(() => redis.set('one', 'x'));
+  writeAtClose();
   await outage(() => Promise.all([redis.set('still one', 'x'), redis.select(3), redis.set('three', 'x')]));
-  redis.removeAllListeners('close');
   await outage(() => redis.set('still three', 'x'));
   await Promise.all([redis.set('three again', 'x'), ...early]);
   const keysOf = async (db: number) => (await (await node.connect({ db })).keys('*')).sort();

@@ -119,6 +119,8 @@ longTest('a write-ahead log that is deleted after a crash is a loss, and the cra
 longTest('files of Redis that were taken over do not replace the keys when node.db is gone', async (t) => {
   const { dir } = await written(t);
   await withNode(temporaryDirectory(t), (_, port) => runHere('export', join(dir, 'dump.rdb'), '--port', port));
+  // Redis has written its file before the takeover.
+  fs.utimesSync(join(dir, 'dump.rdb'), 0, 0);
   fs.rmSync(join(dir, 'node.db'));
   await withNode(dir, async (redis) => {
     await redis.call('DYNAMO', 'ACCEPT-LOSS');

@@ -21,6 +21,8 @@ export function connectTo(port: number, options: RedisOptions = {}): Redis {
     maxRetriesPerRequest: 0,
     enableOfflineQueue: false,
     enableReadyCheck: false,
+    // Redis and Gramme refuse that part of the handshake, which would count among a server's errors.
+    maintNotifications: 'disabled',
     autoResendUnfulfilledCommands: false,
     retryStrategy: () => RECONNECT_MS,
     ...options,

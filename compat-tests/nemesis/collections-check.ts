@@ -47,7 +47,7 @@ export class CollectionsCheck {
   private async read(key: string): Promise<[string, string][]> {
     if (key.startsWith('set')) return (await this.ask<string[]>('SMEMBERS', key)).map((m) => [m, '']);
     if (key.startsWith('hash')) return pairs(await this.ask<string[]>('HGETALL', key));
-    return this.ask('ZRANGE', key, '0', '-1', 'WITHSCORES');
+    return pairs(await this.ask<string[]>('ZRANGE', key, '0', '-1', 'WITHSCORES'));
   }
 
   /** @param elsewhere items that may be missing, as they were moved */
@@ -129,9 +129,9 @@ export class CollectionsCheck {
       had.add(entry);
       if (stream.done.has(`${consumer} ${entry}`)) this.wrong(`${entry} of ${key} is pending again for ${consumer}`);
     }
-    type Read = [key: string, entries: Entry[]] | null;
+    type Read = [key: string, entries: Entry[]][] | null;
     const rest = await this.ask<Read>('XREADGROUP', 'GROUP', GROUP, CHECKER, 'COUNT', ALL, 'STREAMS', key, '>');
-    for (const [, [, entry]] of rest?.[1] ?? []) {
+    for (const [, [, entry]] of rest?.[0][1] ?? []) {
       if (had.has(entry)) this.wrong(`${entry} of ${key} is delivered again`);
       had.add(entry);
     }

@@ -97,11 +97,11 @@ export class Worker extends Client {
     const key = `stream:${prng.int(STREAMS)}`;
     const stream = ledger.stream(key);
     const wait = prng.chance(0.5) ? ['BLOCK', WAIT_MS] : [];
-    const read = await this.call<[key: string, entries: [string, string[]][]] | null>(
+    const read = await this.call<[key: string, entries: [string, string[]][]][] | null>(
       ...['XREADGROUP', 'GROUP', GROUP, this.name, 'COUNT', String(READ_COUNT)],
       ...[...wait, 'STREAMS', key, '>'],
     );
-    const entries = read?.reply?.[1] ?? [];
+    const entries = read?.reply?.[0][1] ?? [];
     if (entries.length === 0) return;
     for (const [, [, entry]] of entries) {
       if (stream.delivered.has(entry)) ledger.surprise(`${entry} of ${key} was delivered twice, to ${this.name} too`);

@@ -42,6 +42,4 @@ longTest('the proxy hides the cluster', { skip: noReference }, async (t) => {
     [...(await node.info('commandstats')).keys()].filter((name) => /cluster|sentinel/.test(name)),
     [],
   );
-  await proxy.child.printed('cluster-enabled yes');
-  await proxy.child.printed('cluster-redirects yes');
 });

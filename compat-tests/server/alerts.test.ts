@@ -332,11 +332,11 @@ const TROUBLES: readonly Trouble[] = [
     },
   },
   {
-    what: 'a single server is told to keep two copies',
+    what: 'a single server is told to wait for the disk of a replica',
     fires: ['GrammeWeakGuard'],
     async cause() {
       const { node } = await single();
-      const [calm, seen] = await around(node, () => node.call('CONFIG', 'SET', 'write-min-nodes', 2));
+      const [calm, seen] = await around(node, () => node.call('CONFIG', 'SET', 'durable-writes', 1));
       return { calm, troubled: [seen] };
     },
   },

@@ -410,11 +410,7 @@ longTest(
     const fields = ['same', 'theirs', 'ours', 'raced', 'new', 'gone'];
     assert.deepEqual(await other.call('HMGET', hash, ...fields), ['1', '2', '1', 'other', 'one', null]);
     assert.deepEqual(((await other.call('SMEMBERS', set)) as string[]).sort(), ['a', 'new']);
-    assert.deepEqual(await other.call('ZRANGE', zset, '0', '-1', 'WITHSCORES'), [
-      ['a', '1'],
-      ['new', '2.5'],
-      ['raced', '4'],
-    ]);
+    assert.deepEqual(await other.call('ZRANGE', zset, '0', '-1', 'WITHSCORES'), ['a', '1', 'new', '2.5', 'raced', '4']);
     const ids = ((await other.call('XRANGE', stream, '-', '+')) as [string][]).map(([id]) => id);
     assert.deepEqual(ids, ['5-1', '7-1', '8-1']);
     assert.equal(await other.call('EXISTS', ...absent), 0);

@@ -57,11 +57,13 @@ import * as options from '../../src/search/query/options.ts';
 import * as query from '../../src/search/query/query.ts';
 import * as queryText from '../../src/search/query/query-text.ts';
 import * as request from '../../src/search/query/request.ts';
+import { MAX_OVERTAKEN_BYTES } from '../../src/server/commit/overtaken-reads.ts';
 import * as retries from '../../src/server/forwarding/retry-policy.ts';
 import * as plan from '../../src/server/memory-plan.ts';
 import * as groupCommands from '../../src/server/routing/group-commands.ts';
 import * as scatter from '../../src/server/routing/scatter.ts';
 import * as openCursors from '../../src/services/keyspace/open-cursors.ts';
+import { KEEP_MS, MAX_KEPT_BYTES } from '../../src/services/pubsub/kept-messages.ts';
 import * as answers from '../../src/services/search/answers.ts';
 import * as cursors from '../../src/services/search/cursors.ts';
 import * as indexes from '../../src/services/search/indexes.ts';
@@ -457,7 +459,11 @@ const sessions = () => [
     ['fences of lost sessions', `${count(fences.MAX_SESSION_FENCES)}, for ${time(fences.SESSION_FENCE_MS)}`],
     ["a connection's unanswered requests", size(resolution.MAX_RESOLVED_BYTES)],
     ['the wait for an answer about them', time(resolution.PATIENCE_MS)],
+    ['the replies of reads that travel with a write to their key', size(MAX_OVERTAKEN_BYTES)],
   ]),
+  paragraph(`Each node keeps the messages of \`PUBLISH\` for ${time(KEEP_MS)}, up to ${size(MAX_KEPT_BYTES.usual)}. They count
+    against the memory for the state of connections, and take at most a quarter of it. A subscriber that has missed an older
+    message has [a gap](../CLIENTS.md#gaps).`),
 ];
 
 const clientCore = () => [

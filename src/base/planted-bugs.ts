@@ -116,6 +116,12 @@ export const breaks = {
   ignoresReach: false,
   /** A session's client is told the reply of a write that only one replica has accepted. */
   trustsOneReplica: false,
+  /** Under `write-min-nodes 1`, a session's write is committed although no other node has accepted it. */
+  decidesAlone: false,
+  /** A write that one replica has is completed although a competing write has passed it. */
+  ignoresLaterWrite: false,
+  /** The replay for a subscriber that has moved leaves out the messages of one node. */
+  replaysTooFew: false,
 };
 
 export type Break = keyof typeof breaks;

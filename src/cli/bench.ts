@@ -40,7 +40,12 @@ export async function bench(options: BenchOptions): Promise<void> {
   const { seconds, clients, keys, size, reads } = options;
   const node = { host: options.host, port: Number(options.port) };
   const [password, username] = loginOf(options)?.reverse() ?? [];
-  const access = { username, password, tls: options.tls ? connectionOptions(options) : undefined };
+  const access = {
+    username,
+    password,
+    tls: options.tls ? connectionOptions(options) : undefined,
+    maintNotifications: 'disabled' as const,
+  };
   // Host names are not resolved here, because a node's certificate may be valid only for its name.
   const dnsLookup = (name: string, found: (error: null, address: string) => void) => found(null, name);
   // By default, Node allows ioredis only 250 ms for each address of a name except the last.

@@ -149,6 +149,7 @@ export class CircuitConnector {
       onDoubts: (count) => {
         if (!streamOf().isEnded) this.reportError(doubtsError(count));
       },
+      onGap: () => tell('gap'),
       onInvalidate: () => void this.client?.emit('invalidate', null),
       onWarning: (error) => this.reportError(Object.assign(error, { code: codeOf(error) })),
     };

@@ -53,7 +53,8 @@ class GrammeRedis extends Base {
 
   constructor(options: Options) {
     const { reconnectOnError: asked, scripts } = options;
-    super({ ...options, scripts: undefined });
+    // ioredis would ask for the notices of Redis Cloud, and then replace the connection by itself.
+    super({ ...options, scripts: undefined, maintNotifications: 'disabled' });
     const reconnects = (error: Error) => {
       // A write that may have run is never sent again.
       const answer = !isOfFailure(codeOf(error)) && asked!(error);

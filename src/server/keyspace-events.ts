@@ -26,7 +26,7 @@ export function publishKeyspaceEvents(dispatch: Dispatch, letters: string): void
   }
   const publish = (channel: string, message: string) => {
     if (server.config.get('notify-keyspace-scope') === 'node') server.channels.publishLocally(channel, message);
-    else server.channels.publish(CHANNEL, channel, message);
+    else server.channels.notify(CHANNEL, channel, message);
   };
 
   function publishFields(db: number, event: string, key: string, fields: readonly string[]): void {

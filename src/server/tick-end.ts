@@ -74,7 +74,7 @@ export class TickEnd implements OutputListener {
     this.dispatch.outputWaits.resume();
     if (this.routing !== null) {
       this.routing.order.resumeWaiting();
-      this.server.channels.deliveryAcks!.sendRequests();
+      this.server.channels.onTickOver();
       this.routing.cluster.bus.flush();
     }
     this.connections.input.releaseHeldInput();

@@ -98,11 +98,11 @@ export interface Roles {
 }
 
 /** What has become of a request of a session: its reply as RESP, or why it has none. */
-export type Verdict = Buffer | 'AGAIN' | 'SKIPPED' | 'DOUBT';
+export type Verdict = Buffer | 'AGAIN' | 'REPUBLISH' | 'SKIPPED' | 'DOUBT';
 
 /** The sessions of clients (`server/sessions`). */
 export interface SessionService {
-  /** Which keys a new session would cover: 0 for none, 1 for those of groups, and 2 for all. */
+  /** What a new session would cover (`session/stamp`). */
   readonly coverage: number;
   /** The sessions that are open, those since the start, and the memory of all records. */
   readonly stats: { readonly open: number; readonly opened: number; readonly bytes: number };
@@ -112,6 +112,8 @@ export interface SessionService {
   open(client: Client): string;
   /** @param ageMs how long ago the request with the number `first` was sent */
   resolve(client: Client, token: string, first: number, ageMs: number, requests: readonly Buffer[]): Promise<Verdict[]>;
+  /** Returns the name of a session of the client's user. Throws if the token is not that of such a session. */
+  nameOf(client: Client, token: string): string;
 }
 
 export interface Server extends Meters, BasicPorts {

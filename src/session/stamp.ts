@@ -6,6 +6,19 @@
 /** A longer reply is not recorded, which leaves its command in doubt. */
 export const MAX_RECORDED_BYTES = 1024 * 1024;
 
+/**
+ * What a session covers. `DYNAMO PROBE` has this number.
+ * - `NO_KEYS`: there are no sessions.
+ * - `GROUP_KEYS`: the writes to the keys of groups leave records.
+ * - `ALL_KEYS`: so do those to ordinary keys.
+ * - `EVERYTHING`: a message can be published again without being heard twice, and a blocked client learns that it
+ *   still waits. Every member must run 0.11.0 or later for that.
+ */
+export const [NO_KEYS, GROUP_KEYS, ALL_KEYS, EVERYTHING] = [0, 1, 2, 3];
+
+/** Returns the name by which a session's messages are known on all nodes. */
+export const sessionName = (tag: number, serial: number) => `${tag.toString(36)}.${serial.toString(36)}`;
+
 /** A session as its home knows it. */
 export class Session {
   /** A random number of the home's process, and the session's number in that process, from 1 on. */
@@ -14,8 +27,8 @@ export class Session {
   /** In monotonic ms. `closedAt` is infinite while the session has its connection. */
   readonly openedAt: number;
   closedAt = Number.POSITIVE_INFINITY;
-  /** True if the writes to ordinary keys leave records. Those to the keys of a group always do. */
-  readonly coversOrdinary: boolean;
+  readonly name: string;
+  readonly coverage: number;
   /** The number of requests that the home has begun. */
   count = 0;
   isFenced = false;
@@ -23,11 +36,12 @@ export class Session {
   lastOrdinary = 0;
   lastUncovered = 0;
 
-  constructor(tag: number, serial: number, openedAt: number, coversOrdinary: boolean) {
+  constructor(tag: number, serial: number, openedAt: number, coverage: number) {
     this.tag = tag;
     this.serial = serial;
     this.openedAt = openedAt;
-    this.coversOrdinary = coversOrdinary;
+    this.name = sessionName(tag, serial);
+    this.coverage = coverage;
   }
 
   nextStamp(): Stamp {
@@ -53,6 +67,8 @@ export class Stamp {
   note: 'none' | 'needed' | 'made' = 'none';
   /** True once an error of the command has been withheld (`server/sessions/withheld-errors`). */
   wasWithheld = false;
+  /** The number of messages that the command has published. */
+  published = 0;
 
   constructor(tag: number, serial: number, mark: number, home: Session | null) {
     this.tag = tag;

@@ -15,7 +15,8 @@ export const MOVING = '__gramme__:moving';
 
 /** What one client is subscribed to, by kind. */
 export class Subscriptions {
-  readonly names: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
+  /** Each name has the monotonic time from which its subscriber is owed the messages. */
+  readonly names = KINDS.map(() => new Map<string, number>());
 
   /** Returns the count for a reply to (un)subscribing. Sharded channels count separately from the other two kinds. */
   count(kind: Kind): number {
@@ -23,6 +24,6 @@ export class Subscriptions {
   }
 
   get isEmpty(): boolean {
-    return this.names.every((set) => set.size === 0);
+    return this.names.every((names) => names.size === 0);
   }
 }

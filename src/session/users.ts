@@ -285,7 +285,8 @@ export class Users {
       if (client.user !== user || client.subscriptions === null || client.isSentinel) continue;
       const { names } = client.subscriptions;
       const mayHear = (name: string, isPattern: boolean) => user.selectors.some((s) => s.mayHear(name, isPattern));
-      if (!names.every((set, kind) => [...set].every((name) => mayHear(name, kind === PATTERN)))) this.close(client);
+      if (!names.every((ofKind, kind) => ofKind.keys().every((name) => mayHear(name, kind === PATTERN))))
+        this.close(client);
     }
   }
 

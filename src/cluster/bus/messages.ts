@@ -27,6 +27,7 @@
  *     cluster/list-peers                      GROUP_LIST
  *     cluster/outdated-files                  STAMPS
  *     services/pubsub/delivery-acks           ASK_DELIVERED, DELIVERED
+ *     services/pubsub/message-relay           MESSAGES, MESSAGES_HELD, ASK_MESSAGES, OLD_MESSAGES
  *
  * `sites/messages` has the kinds 56 to 58. These numbers have no meaning in version 12, but some had one earlier:
  * - The kinds 26, 29, 30 and 37 to 40.
@@ -104,7 +105,7 @@ export const OP_LOOK = 0x20;
 export const OP_HINT = 0x80;
 
 /**
- * Flags the first write of a forwarded command. The command's id and its reply follow. The reply is left out if the
+ * Flags the first write of a forwarded command. The command's id and its reply follow. The reply has a mark if the
  * command's keys have different home replicas. A session's command has its stamp there (`replication/replicate-frame`).
  */
 export const OP_REQUEST = 0x40;
@@ -161,7 +162,7 @@ export const FORWARD_IN_ORDER = 47;
  * comparing its keys with the replicas. FORWARDED confirms the reply later.
  */
 export const FORWARDED_EARLY = 48;
-/** Carries a Pub/Sub message for the receiver's subscribers. */
+/** Carries a Pub/Sub message that is not kept, such as a keyspace event, for the receiver's subscribers. */
 export const PUBLISHED = 49;
 /** Tells a key's coordinator that a client of the sender is blocked on the key, or is no longer blocked. */
 export const AWAIT = 50;
@@ -196,6 +197,13 @@ export const STAMPS = 64;
  */
 export const ASK_DELIVERED = 65;
 export const DELIVERED = 66;
+/** Carries Pub/Sub messages that the sender has published, which every node of its site keeps for a while. */
+export const MESSAGES = 67;
+/** Tells up to which number the sender has the messages of each node. */
+export const MESSAGES_HELD = 68;
+/** Asks for the messages of one node that the sender has missed. OLD_MESSAGES is the response. */
+export const ASK_MESSAGES = 69;
+export const OLD_MESSAGES = 70;
 
 /**
  * Returns true if a message of this kind makes its sender depend on the receiver for a while, so that the receiver
@@ -216,7 +224,7 @@ export function wakes(kind: number): boolean {
 const IS_UPKEEP = new Uint8Array(256);
 for (const kind of [PING, PONG, ROLL_CALL, GOSSIP, RING, RING_NAME, CONFIRM, FLOORS, LAGGING, LEADS, CALL, ANSWER])
   IS_UPKEEP[kind] = 1;
-IS_UPKEEP[STAMPS] = 1;
+IS_UPKEEP[STAMPS] = IS_UPKEEP[MESSAGES_HELD] = 1;
 
 /**
  * Maps a message kind to its *lane*, a set of kinds that are delivered in order. A lane is identified by one of its
@@ -233,6 +241,9 @@ const LANES: ReadonlyMap<number, number> = new Map([
   [RECALL, LEASE_GRANTED],
   // A subscriber that is notified of a write must be able to read that write.
   [PUBLISHED, REPLICATE],
+  [MESSAGES, REPLICATE],
+  [MESSAGES_HELD, REPLICATE],
+  [OLD_MESSAGES, REPLICATE],
   [ASK_DELIVERED, REPLICATE],
   // A vote for moving keys must arrive after the voter's writes to these keys.
   [GROUP_LIST, REPLICATE],

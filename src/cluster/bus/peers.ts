@@ -13,6 +13,7 @@ import { BEACON_MS, type Beacon } from '../../ports/beacon.ts';
 import { type BasicPorts, DOZE_MS, type Timer } from '../../ports/clock.ts';
 import { FailureDetector, type PeerState, type StateChange } from './failure-detector.ts';
 import type { MessageWriter } from './fragments.ts';
+import { BUS_VERSION } from './handshake.ts';
 import type { Link } from './link.ts';
 import { PING, PONG, ROLL_CALL } from './messages.ts';
 import { type Stall, SWEEP_MS, WaitingClocks } from './waiting-clocks.ts';
@@ -39,6 +40,8 @@ export interface UnackedFrame {
 export class Peer {
   readonly id: string;
   link: Link | null = null;
+  /** True if the peer's present or last link has an older version of the protocol than this node's newest. */
+  isOlder = false;
   state: PeerState = 'down';
   /**
    * True if the peer has been silent for so long that no request waits for it any more. The peer is still sent every
@@ -231,6 +234,7 @@ export class Peers {
     const peer = this.get(link.nodeId);
     const was = peer.isHealthy;
     peer.link = link;
+    peer.isOlder = link.version < BUS_VERSION;
     peer.clock = -1;
     peer.hasRestarted = peer.isGone;
     peer.isGone = false;

@@ -43,6 +43,7 @@ interface Deps {
   undecidedWritesOf: UndecidedWritesOf;
   /** Returns the other sites, which are opened after the cluster. */
   otherSites: () => OtherSites;
+  hasOlderMember: () => boolean;
   beforeFetch: () => void;
   isRegained: (place: KeyPlace) => boolean;
   /** Returns true if this node holds a hint for the key. */
@@ -74,6 +75,7 @@ export function buildReplication(deps: Deps) {
   const singleCoordinator = new SingleCoordinator(ring, peers, options.wantsLead, deps.onCoordinatorsChange, mustAgree);
   const routeDeps = { ...deps, journal: store.journal, self };
   const routes = new Routes(routeDeps);
+  const sessionRoutes = new Routes({ ...routeDeps, options: { ...options, writeMin: () => 2 } });
   const majority = new MajorityKeys(routes, routeDeps);
 
   const replicator = new Replicator(peers, uncommitted, clock, {
@@ -93,7 +95,7 @@ export function buildReplication(deps: Deps) {
     timeoutMs: (peer) => peers.timeoutMs(peer),
     wake: () => tick.wake(),
   });
-  const fanOut = new FanOut({ store, log, ring, routes, replicator, uncommitted, otherSites: deps.otherSites });
+  const fanOut = new FanOut({ ...deps, routes, replicator, uncommitted });
   const receiver = new ReplicaReceiver({
     store,
     log,
@@ -129,6 +131,7 @@ export function buildReplication(deps: Deps) {
     reads,
     singleCoordinator,
     routes,
+    sessionRoutes,
     majority,
     replicator,
     coldKeys,

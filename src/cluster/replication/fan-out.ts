@@ -17,7 +17,7 @@ import type { OtherSites } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import { emptyReplicaSet, type QuorumBatch, type ReplicaSet } from '../quorum/quorum-batch.ts';
 import type { Replicator } from './replicator.ts';
-import { type RequestName, UNSURE } from './reply-cache.ts';
+import { type RequestName, SPREAD, UNSURE } from './reply-cache.ts';
 import type { Routes } from './routes.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
@@ -31,6 +31,7 @@ interface Deps {
   replicator: Replicator;
   uncommitted: UncommittedWrites;
   otherSites: () => OtherSites;
+  hasOlderMember: () => boolean;
 }
 
 /** How the records of a command are sent. */
@@ -92,9 +93,7 @@ export class FanOut {
       replicator.addReplicaSet(replicator.quorumBatch(), replicas);
     }
     const carriers = more === null ? null : carriersOf([first, ...more]);
-    // If the keys have different replica sets, one replica's copy does not prove that every set reached its quorum. The
-    // replicas therefore do not get the reply to cache.
-    const name = more === null || request === null ? request : { ...request, reply: UNSURE, piggyback: null };
+    const name = more === null || request === null ? request : this.asSpread(request);
     for (let i = 0; i < count; i++) {
       const at = outbox.starts[i];
       const end = at + 4 + u32At(w.buf, at);
@@ -137,6 +136,12 @@ export class FanOut {
     sent.replicaSet = first;
     sent.moreSets = more;
     return sent;
+  }
+
+  /** A node of 0.10.0 may read a replica's record, and would take any reply in it for proven. */
+  private asSpread(request: RequestName): RequestName {
+    const isKept = request.reply.length > 0 && !this.deps.hasOlderMember();
+    return { ...request, reply: isKept ? Buffer.concat([Buffer.of(SPREAD), request.reply]) : UNSURE, piggyback: null };
   }
 
   /** Sends the records that no reply waits for: those written by expiry and undo, and all records of a sole member. */

@@ -61,6 +61,8 @@ export interface Route {
   isHome: boolean;
   /** True if there are at least two home replicas, so that a forwarded write can get a second copy. */
   isReplicated: boolean;
+  /** True if there are, but fewer than two of them are healthy and accept writes. */
+  lacksSecondCopy: boolean;
   /**
    * The other home replicas, if too few are healthy for a minimum of copies or for `durable-writes`. Otherwise null.
    */
@@ -84,8 +86,15 @@ export interface Route {
 export function loggedRoute(coordinator: Peer | null, unservedSince: number | null): Route {
   const none = emptyReplicaSet();
   const replicaSets = { write: none, conditionalWrite: none, forwardedWrite: none, read: none };
-  const facts = { isUnreachable: unservedSince !== null, isHome: false, isReplicated: false, homesIfTooFew: null };
-  return { epoch: 0, coordinator, ...facts, ...replicaSets, keyGroup: { unservedSince } };
+  const facts = { isHome: false, isReplicated: false, lacksSecondCopy: false, homesIfTooFew: null };
+  return {
+    epoch: 0,
+    coordinator,
+    isUnreachable: unservedSince !== null,
+    ...facts,
+    ...replicaSets,
+    keyGroup: { unservedSince },
+  };
 }
 
 /** The replica set of a write while it is being assembled. The fields are those of `ReplicaSet` and `Quota`. */
@@ -208,12 +217,14 @@ export class Routes {
     const coordinator = isUnreachable || coordinatorId === self ? null : peers.get(coordinatorId);
     const { r, w, writeMin, readMin } = this.options;
     const homes = ring.homes(partition);
+    const isReplicated = Math.min(homes.length, ring.targetHomes(partition).length) > 1;
     const route: Route = {
       epoch: this.epoch,
       coordinator,
       isUnreachable,
       isHome: homes.includes(self),
-      isReplicated: Math.min(homes.length, ring.targetHomes(partition).length) > 1,
+      isReplicated,
+      lacksSecondCopy: isReplicated && homes.filter((id) => peers.isHealthy(id) && !this.refusesWrites(id)).length < 2,
       homesIfTooFew: this.hasTooFewHealthy(partition) ? this.otherHomes(partition) : null,
       write: this.writeSet(partition, w, writeMin(partition), false),
       conditionalWrite: this.writeSet(partition, w, writeMin(partition), true),
@@ -226,6 +237,7 @@ export class Routes {
       coordinatorId ?? '',
       route.isHome,
       route.isReplicated,
+      route.lacksSecondCopy,
       route.homesIfTooFew === null ? '' : homes.join(),
       replicaSets.map((replicas) => this.setNumbers.get(replicas)).join(),
     ].join('|');

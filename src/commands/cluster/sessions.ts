@@ -1,12 +1,18 @@
-/** Implements `DYNAMO SESSION` and `DYNAMO RESOLVE`, by which a client learns what has become of its unanswered requests. */
-import { NOT_AN_INTEGER } from '../../base/errors.ts';
+/** Implements the subcommands of `DYNAMO` by which a client goes on after it has lost its connection. */
+import { NOT_AN_INTEGER, RESERVED_CHANNEL, ReplyError } from '../../base/errors.ts';
+import { Argv } from '../../resp/argv.ts';
+import { markOf } from '../../session/stamp.ts';
+import { CHANNEL, PROGRAM_WRITES } from '../../session/subscriptions.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { refusalOf, rightsOf } from '../core/permission.ts';
 import { dynamoCommand } from './ring.ts';
 
 const FLAGS = ['noscript', 'no_multi', 'loading', 'stale', 'allow_busy', 'skip_monitor', 'skip_slowlog'] as const;
 /** No connection sends more requests. */
 const MAX_NUMBER = 2 ** 50;
+/** No transaction publishes more messages. */
+const MAX_INDEX = 2 ** 30;
 
 function resolve(c: CommandContext): void {
   const { argv, client, server } = c;
@@ -24,7 +30,52 @@ function resolve(c: CommandContext): void {
   );
 }
 
+function republish(c: CommandContext): void {
+  const { argv, client, server } = c;
+  const [number, index, channel] = [integer(argv, 3), integer(argv, 4), argv.str(5)];
+  if (number < 1 || number > MAX_NUMBER || index < 0 || index > MAX_INDEX) throw NOT_AN_INTEGER;
+  const session = server.sessions.nameOf(client, argv.str(2));
+  const refusal = refusalOf(
+    c,
+    rightsOf(client),
+    c.table.command('publish')!,
+    Argv.from(['PUBLISH', channel, '']),
+    'sent',
+  );
+  if (refusal !== null) throw new ReplyError(refusal.message);
+  if (channel === PROGRAM_WRITES) throw RESERVED_CHANNEL;
+  c.out.int(server.channels.audience(CHANNEL, channel));
+  c.publish(CHANNEL, channel, argv.str(6), { session, mark: markOf(number), index, isCopy: true });
+}
+
+function resume({ argv, client, server, out }: CommandContext): void {
+  server.channels.resume(client, argv.str(2), (isComplete) => out.simple(isComplete ? 'OK' : 'GAP'));
+}
+
 export const sessionSubcommands: CommandSpec[] = [
+  dynamoCommand({
+    name: 'republish',
+    since: '0.11.0',
+    arity: 7,
+    flags: ['pubsub', 'may_replicate', 'noscript', 'loading', 'stale'],
+    categories: ['connection'],
+    complexity: 'As PUBLISH.',
+    summary: 'Publishes a message of a lost connection again. A node that has delivered it does not do so twice.',
+    syntax: 'token number index channel message',
+    handler: republish,
+  }),
+  dynamoCommand({
+    name: 'resume',
+    since: '0.11.0',
+    arity: 3,
+    flags: FLAGS,
+    categories: ['connection'],
+    complexity: 'O(N) where N is the number of messages that were published beyond the position.',
+    summary:
+      'Gives a subscriber the messages that it has missed since a position, or replies GAP if some are no longer kept.',
+    syntax: 'position',
+    handler: resume,
+  }),
   dynamoCommand({
     name: 'resolve',
     since: '0.10.0',

@@ -97,6 +97,7 @@ function capa({ argv, client, out }: CommandContext): void {
   for (let i = 2; i < argv.argc; i++) {
     if (argv.is(i, 'GOODBYE')) client.wantsGoodbye = true;
     else if (argv.is(i, 'MESSAGE-IDS')) client.wantsMessageIds = true;
+    else if (argv.is(i, 'RESUME')) client.wantsResume = true;
     else if (argv.is(i, 'WHOLE-CLUSTER')) client.wantsWholeCluster = true;
   }
   out.ok();

@@ -130,6 +130,7 @@ function reset(c: CommandContext): void {
   client.noTouch = false;
   client.wantsGoodbye = false;
   client.wantsMessageIds = false;
+  client.wantsResume = false;
   client.wantsWholeCluster = false;
   client.readsReplicas = false;
   client.replyMode = REPLY_ON;

@@ -30,6 +30,8 @@ const subscribe = (kind: Kind) => (c: CommandContext) => {
   const names = argv.strings(1);
   server.channels.mustFit(client, kind, names);
   if (c.whole !== argv) client.keepProgress().hasSubscribed = true;
+  // A push can't lie within the reply of a transaction.
+  else if (client.wantsResume && !client.isSentinel) server.channels.resumption.follow(client);
   for (const name of names) {
     const known = server.channels.subscribe(client, kind, name);
     // After its confirmation, a subscriber must hear what is published at any node.
@@ -44,7 +46,7 @@ const subscribe = (kind: Kind) => (c: CommandContext) => {
 const unsubscribe = (kind: Kind) => (c: CommandContext) => {
   const { argv, client, server } = c;
   const word = argv.lower(0);
-  const names = argv.argc > 1 ? argv.strings(1) : [...(client.subscriptions?.names[kind] ?? [])];
+  const names = argv.argc > 1 ? argv.strings(1) : [...(client.subscriptions?.names[kind].keys() ?? [])];
   if (names.length === 0) tell(c, word, null, client.subscriptions?.count(kind) ?? 0);
   for (const name of names) {
     server.channels.unsubscribe(client, kind, name);

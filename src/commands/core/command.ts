@@ -13,6 +13,7 @@ import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
+import type { MessageName } from '../../services/pubsub/repeats.ts';
 import type { Client } from '../../session/client.ts';
 import type { OutputGate } from '../../session/output-gate.ts';
 import type { Kind } from '../../session/subscriptions.ts';
@@ -382,7 +383,7 @@ export interface CommandContext {
    * Publishes a message once the command's writes are final. The message goes through the client's own node, after the
    * earlier messages of the same connection.
    */
-  publish(kind: Kind, channel: string, message: string): void;
+  publish(kind: Kind, channel: string, message: string, firstName?: MessageName): void;
   /**
    * Holds the reply that the handler is about to write, and the connection's later output, until the gate opens. Unlike
    * `defer`, it lets the connection's next commands run.

@@ -168,7 +168,7 @@ export class Command implements RuledCommand {
     this.blocks = spec.blocks !== undefined;
     this.follows = spec.follows ?? false;
     this.usesAnyKey = spec.withKeys !== undefined;
-    this.publishes = this.usesAnyKey || (spec.group === 'pubsub' && has('may_replicate'));
+    this.publishes = this.usesAnyKey || (has('pubsub') && has('may_replicate'));
     this.signal = spec.signal ?? false;
     this.anyReplica = !this.write && !spec.coordinated && !COORDINATED.has(spec.group);
     this.parts = partsOf(spec);

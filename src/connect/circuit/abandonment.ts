@@ -6,8 +6,9 @@
  * A program that writes and closes at once does not wait for a reply, and is served while the nodes are well.
  */
 
-import { ABANDONED } from '../core/answers.ts';
+import { ABANDONED, IN_DOUBT } from '../core/answers.ts';
 import type { CircuitState } from '../core/state.ts';
+import { mayHavePublished } from '../core/unanswered.ts';
 import type { Host } from '../health/host.ts';
 import { SILENT_MS } from '../health/verdicts.ts';
 
@@ -59,6 +60,7 @@ export class Abandonment {
     if (isSilent || dialer.isInOutage) this.noteOutage();
     // The verdicts are still asked for, because that keeps a stalled node from running the requests later.
     if (!life.hasHungUp || !queue.next.isDelayed || circuit.isResolving) return;
-    for (const request of queue.unsent()) if (!request.isLocal) request.answerLocally(ABANDONED);
+    for (const request of queue.unsent())
+      if (!request.isLocal) request.answerLocally(mayHavePublished(request) ? IN_DOUBT : ABANDONED);
   }
 }

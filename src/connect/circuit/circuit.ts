@@ -11,6 +11,7 @@ import { Admission, MAX_STRANGER_BYTES } from '../core/admission.ts';
 import type { Backend } from '../core/backend.ts';
 import { Confirmations } from '../core/confirmations.ts';
 import type { CircuitOptions, Front } from '../core/front.ts';
+import { Heard } from '../core/heard.ts';
 import { Lifecycle } from '../core/lifecycle.ts';
 import { Output } from '../core/output.ts';
 import type { Overlap } from '../core/overlap.ts';
@@ -39,6 +40,7 @@ export class Circuit implements CircuitState, Tracked, UpstreamListener, HealthO
   readonly front: Front;
   readonly options: CircuitOptions;
   readonly life = new Lifecycle();
+  readonly heard = new Heard();
   readonly choice: Choice;
   readonly queue: RequestQueue;
   readonly output: Output;
@@ -81,7 +83,7 @@ export class Circuit implements CircuitState, Tracked, UpstreamListener, HealthO
 
   /** The memory that the circuit holds for its program, in bytes. */
   get bytes(): number {
-    const replies = (this.upstream?.parts.bytes ?? 0) + (this.overlap?.bytes ?? 0);
+    const replies = (this.upstream?.parts.bytes ?? 0) + (this.overlap?.bytes ?? 0) + this.heard.bytes;
     return this.queue.bytes + this.reader.partialBytes + replies + this.settings.bytes + this.tracking.bytes;
   }
 
@@ -136,6 +138,7 @@ export class Circuit implements CircuitState, Tracked, UpstreamListener, HealthO
     const { settings, queue, upstream } = this;
     if (old.watch !== 'none' && upstream !== null) upstream.watch = 'lost';
     this.confirmations = confirmations;
+    if (old.subscribed > 0) this.onGap(null);
     this.tracking.adopt(tracking);
     this.reader.transaction = old.transaction?.last === null ? old.transaction : null;
     for (const [name, words] of settings.adopt(old)) queue.push(Request.hidden(name, 'setting', words));
@@ -180,7 +183,7 @@ export class Circuit implements CircuitState, Tracked, UpstreamListener, HealthO
     if (this.life.hasHungUp) this.wake();
   }
 
-  onGap(error: Error): void {
+  onGap(error: Error | null): void {
     this.losses.onGap(error);
   }
 

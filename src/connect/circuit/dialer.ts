@@ -30,7 +30,8 @@ interface Parts extends CircuitState, UpstreamListener {
     readonly reason: MoveReason | null;
     resolve(upstream: UpstreamConnection, then: () => void): void;
     giveUpIfOverdue(): void;
-    onGap(error: Error): void;
+    onResumed(upstream: UpstreamConnection): void;
+    onOpen(upstream: UpstreamConnection): void;
   };
   readonly closer: { close(end: End, error?: Error | null): void };
   advance(): void;
@@ -137,10 +138,12 @@ export class Dialer {
     const restoration = {
       settings,
       scripts: backend.scripts,
-      bytesOf: (request: Request) => sender.withScript(upstream, request) ?? request.bytes,
+      bytesOf: (request: Request) => sender.rewritten(upstream, request) ?? request.bytes,
       overlaps: !!overlap?.old,
       needsId: tracking.hasToldId,
-      onDenied: (error: Error) => losses.onGap(error),
+      heard: this.circuit.heard,
+      onDenied: (error: Error) => this.circuit.onGap(error),
+      onResumed: () => losses.onResumed(upstream),
       // A circuit's first upstream connection opens its session behind the program's own login.
       opensSession: options.sessions && life.hasBeenOpen,
       resolve: (then: () => void) => losses.resolve(upstream, then),
@@ -184,6 +187,7 @@ export class Dialer {
       ports.soon(() => {
         if (upstream === circuit.upstream) circuit.front.onUpstream?.(upstream.host.address, reason);
       });
+      losses.onOpen(upstream);
     });
   }
 }

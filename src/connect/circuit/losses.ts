@@ -34,6 +34,11 @@ export class Losses {
   lostAt = Number.NEGATIVE_INFINITY;
   lostHost: Host | null = null;
   reason: MoveReason | null = null;
+  /**
+   * - `open`: the subscriber has missed messages, unless its next node replays them.
+   * - `untold`: it may have missed some, and its front learns of that when it is subscribed again.
+   */
+  private gap: 'none' | 'open' | 'untold' = 'none';
   private undecided: Undecided | null = null;
   private readonly circuit: Parts;
 
@@ -87,11 +92,39 @@ export class Losses {
     if (!hasEnded) ports.soon(() => circuit.front.onLoss?.());
     // A program that closes the receiver of its invalidations knows that.
     if (!hasEnded || !(life.hasHungUp || receiver.hasQuit)) circuit.tracking.onLoss();
-    const isGap = hasGap && settings.isListening && !hasEnded;
+    const isInterrupted = hasGap && settings.isListening && !hasEnded;
+    if (isInterrupted && this.mayResume && this.gap === 'none') this.gap = 'open';
+    const isGap = isInterrupted && !this.mayResume;
     const closesAfterwards = isGap && resolution !== null && options.afterGap === 'close';
     if (resolution === null) this.answer(sent, null, upstream.isSettled);
     else this.undecided = { resolution, closesAfterwards };
     if (isGap && !closesAfterwards) this.onGap(null);
+  }
+
+  private get mayResume(): boolean {
+    const { heard, settings, options } = this.circuit;
+    return heard.position !== null && !settings.isMonitor && options.afterGap !== 'forget';
+  }
+
+  /** Handles a subscriber's old upstream connection that has closed before the new one had taken over. */
+  onOverlapFailed(): void {
+    if (this.mayResume) this.gap = 'open';
+    else this.onGap(null);
+  }
+
+  /** Handles a node's reply to `DYNAMO RESUME`, which precedes the messages that it replays. */
+  onResumed(upstream: UpstreamConnection): void {
+    if (this.gap !== 'open' || upstream.resumption === 'complete') return;
+    this.gap = 'none';
+    this.onGap(null);
+  }
+
+  /** Handles an upstream connection that has got all of the program's state. */
+  onOpen(upstream: UpstreamConnection): void {
+    const { ports, front, settings } = this.circuit;
+    if (settings.subscribed > 0) this.onResumed(upstream);
+    if (this.gap === 'untold') ports.soon(() => front.onGap?.());
+    this.gap = 'none';
   }
 
   /** Asks the node of a new upstream connection for the verdicts that are due, and then calls back. */
@@ -117,8 +150,8 @@ export class Losses {
 
   /** Answers those requests of a lost upstream connection that are not sent again. */
   private answer(sent: readonly Request[], verdicts: Loss['verdicts'], isSettled: boolean): void {
-    const { queue, settings, options, ports, front, output, receiver } = this.circuit;
-    const { doubts, cut } = settle(sent, { verdicts, isSettled, resends: options.resends });
+    const { queue, settings, options, ports, front, output, receiver, life } = this.circuit;
+    const { doubts, cut } = settle(sent, { verdicts, isSettled, resends: options.resends, hasEnded: life.hasEnded });
     const tooLarge = settings.transaction?.queued === null ? settings.transaction : null;
     for (const lost of [cut, tooLarge]) if (lost !== null) loseTransaction(lost, queue.all());
     if (doubts > 0) ports.soon(() => front.onDoubts?.(doubts));
@@ -131,5 +164,7 @@ export class Losses {
     if (options.afterGap === 'close') closer.close(error === null ? 'gap' : 'refused', error);
     else if (error !== null) ports.soon(() => front.onWarning?.(error));
     else if (options.afterGap === 'forget' && upstream === null) settings.forgetSubscriptions();
+    else if (upstream?.phase === 'open') ports.soon(() => front.onGap?.());
+    else this.gap = 'untold';
   }
 }

@@ -6,6 +6,7 @@
 import type { MoveReason } from '../core/front.ts';
 import { Move, type PlannedReason, reasonToMove } from '../core/move.ts';
 import { Overlap } from '../core/overlap.ts';
+import type { Receiver } from '../core/receiver.ts';
 import type { CircuitState } from '../core/state.ts';
 import { SilenceError, type UpstreamConnection } from '../core/upstream-connection.ts';
 import type { Findings } from '../health/health-checker.ts';
@@ -19,8 +20,9 @@ interface Parts extends CircuitState {
   readonly dialer: { dial(): void; open(upstream: UpstreamConnection): void };
   readonly losses: {
     lose(upstream: UpstreamConnection, reason: MoveReason, hasGap: boolean): void;
-    onGap(error: null): void;
+    onOverlapFailed(): void;
   };
+  readonly receiver: Pick<Receiver, 'passMessage'>;
   advance(): void;
 }
 
@@ -115,10 +117,11 @@ export class Mover {
 
   /** Handles the close of a subscriber's old upstream connection. */
   endOverlap(overlap: Overlap, old: UpstreamConnection): void {
-    const { upstream, output, ports, dialer, losses } = this.circuit;
-    for (const message of overlap.end(ports.now())) output.pass(message);
+    const { upstream, receiver, heard, ports, dialer, losses } = this.circuit;
+    for (const { label, message } of overlap.end(ports.now())) receiver.passMessage(label, message);
+    if (upstream?.position) heard.onPosition(upstream.position, ports);
     const isWhole = overlap.isComplete && old.error === null && upstream?.phase === 'overlapping';
+    if (!isWhole) losses.onOverlapFailed();
     if (upstream?.phase === 'overlapping') dialer.open(upstream);
-    if (!isWhole) losses.onGap(null);
   }
 }

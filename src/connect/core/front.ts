@@ -35,6 +35,8 @@ export interface Front {
   onDoubts?(count: number): void;
   /** Called when all that the program has cached under `CLIENT TRACKING` is invalid. */
   onInvalidate?(): void;
+  /** Called when a subscriber that may have missed messages is subscribed again. */
+  onGap?(): void;
   /** Called when a subscription or the tracking has been given up. */
   onWarning?(error: Error): void;
   /** Called when the program may write again, after `Circuit.write` has returned false. */

@@ -5,6 +5,7 @@
  *
  * A message is known by its bytes and its id. A plain Redis gives no ids, so equal messages may then count as repeats.
  */
+import type { Label } from './heard.ts';
 import type { UpstreamConnection } from './upstream-connection.ts';
 
 /** The new upstream connection may repeat a message for this many ms after the old one has closed. */
@@ -24,17 +25,18 @@ export class Overlap {
   private forgetsAt = Number.POSITIVE_INFINITY;
   /** For the bytes of each message of the old upstream connection, its ids. */
   private readonly heard = new Map<string, string[]>();
-  private waiting: { id: string; message: Buffer }[] = [];
+  private waiting: { label: Label; message: Buffer }[] = [];
 
   constructor(old: UpstreamConnection) {
     this.old = old;
   }
 
   /** Returns true if the message is to be passed on now. */
-  passes(upstream: UpstreamConnection, id: string, message: Buffer): boolean {
+  passes(upstream: UpstreamConnection, label: Label, message: Buffer): boolean {
+    const { id } = label;
     if (this.old === null) return !this.isRepeat(id, message);
     this.bytes += message.length + ENTRY_BYTES;
-    if (upstream !== this.old) this.waiting.push({ id, message });
+    if (upstream !== this.old) this.waiting.push({ label, message });
     else {
       const text = message.toString('latin1');
       if (!this.heard.get(text)?.push(id)) this.heard.set(text, [id]);
@@ -62,11 +64,10 @@ export class Overlap {
   }
 
   /** Notes that the old upstream connection has closed, and returns the messages that have waited for that. */
-  end(now: number): Buffer[] {
+  end(now: number): { label: Label; message: Buffer }[] {
     this.old = null;
     this.forgetsAt = now + REPEATS_MS;
-    const fresh = this.waiting.splice(0).filter(({ id, message }) => !this.isRepeat(id, message));
-    return fresh.map(({ message }) => message);
+    return this.waiting.splice(0).filter(({ label, message }) => !this.isRepeat(label.id, message));
   }
 
   isOver(now: number): boolean {

@@ -66,10 +66,10 @@ test('an inline command may have quotes and escapes', () => {
 test('a message of both upstream connections passes once, by its id or else by its bytes', () => {
   const [old, fresh, same] = [{} as UpstreamConnection, {} as UpstreamConnection, bytesOf('same')];
   const overlap = new Overlap(old);
-  for (const id of ['a-1', '', 'a-3']) assert.ok(overlap.passes(old, id, same), id);
-  for (const id of ['a-1', 'a-2']) assert.ok(!overlap.passes(fresh, id, same), id);
+  for (const id of ['a-1', '', 'a-3']) assert.ok(overlap.passes(old, { id, name: undefined }, same), id);
+  for (const id of ['a-1', 'a-2']) assert.ok(!overlap.passes(fresh, { id, name: undefined }, same), id);
   assert.deepEqual(overlap.end(0), []);
-  const later = ['a-4', '', ''].map((id) => overlap.passes(fresh, id, same));
+  const later = ['a-4', '', ''].map((id) => overlap.passes(fresh, { id, name: undefined }, same));
   assert.deepEqual(later, [true, false, true]);
 });
 

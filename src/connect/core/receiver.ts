@@ -3,8 +3,19 @@
  * whole, because half a reply could not be taken back. The exception is a plain reply that is too long to hold.
  */
 import { INCOMPLETE, INVALID, splitArray } from '../wire/framer.ts';
-import { ARRAY, decode, ERROR, fieldOf, firstWord, NodeError, PUSH, SIMPLE, type Value } from '../wire/values.ts';
-import { HeardIds } from './heard-ids.ts';
+import {
+  ARRAY,
+  decode,
+  ERROR,
+  fieldOf,
+  firstWord,
+  NodeError,
+  PUSH,
+  SIMPLE,
+  type Value,
+  wordAt,
+} from '../wire/values.ts';
+import { type Label, NO_LABEL } from './heard.ts';
 import type { Request, Transaction } from './request.ts';
 import { bytesKeptBy } from './request-queue.ts';
 import type { Sender } from './sender.ts';
@@ -14,6 +25,11 @@ import type { UpstreamConnection } from './upstream-connection.ts';
 /** The errors with which a node turns a new connection away, before it has read anything. */
 const TURNED_AWAY = /^(ERR max number of clients|DENIED )/;
 const MESSAGES = new Set(['message', 'pmessage', 'smessage']);
+/** The pushes that are meant for the core. */
+const NOTICES = new Set(['goodbye', 'id', 'position', 'gap', 'waiting']);
+const EMPTY_LINE = Buffer.from('\n');
+/** The factor by which a node's clock may run faster than this process's. */
+const DRIFT = 1.01;
 const CONFIRMATION = /^([ps]?)(un)?subscribe$/;
 
 /**
@@ -32,7 +48,6 @@ export class Receiver {
   hasQuit = false;
   private progress: Progress | null = null;
   private readonly state: CircuitState;
-  private readonly heardIds = new HeardIds();
   private readonly sender: Sender;
 
   constructor(state: CircuitState, sender: Sender) {
@@ -91,8 +106,7 @@ export class Receiver {
     const isPush = type === PUSH || (type === ARRAY && settings.protocol === 2 && isListener);
     const word = isPush ? firstWord(buf, start, end) : '';
     const isMonitored = settings.isMonitor && type === SIMPLE && buf[start + 1] >= 48 && buf[start + 1] <= 57;
-    if (type === PUSH && word === 'goodbye') upstream.isSettled = true;
-    else if (type === PUSH && word === 'id') upstream.messageId = String((decode(buf, start) as Value[])[1]);
+    if (type === PUSH && NOTICES.has(word)) this.onNotice(upstream, decode(buf, start) as string[]);
     else if (MESSAGES.has(word)) this.onMessage(upstream, buf, start, end);
     else if (isMonitored || (type === PUSH && !CONFIRMATION.test(word))) output.pass(buf, start, end);
     else if (upstream !== this.state.upstream && upstream.blocker !== null && upstream.blocker === queue.first) {
@@ -119,15 +133,45 @@ export class Receiver {
     return true;
   }
 
+  private onNotice(upstream: UpstreamConnection, [word, first, second]: string[]): void {
+    const { state } = this;
+    if (word === 'goodbye') upstream.isSettled = true;
+    else if (word === 'id') upstream.label = { id: first, name: second };
+    else if (word === 'waiting') this.onWaiting(upstream, Number(first) / DRIFT);
+    else if (upstream.resumption === 'asked') return;
+    else if (word === 'gap') state.onGap(null);
+    else if (state.overlap?.old && upstream === state.upstream) upstream.position = first;
+    else state.heard.onPosition(first, state.ports);
+  }
+
+  /** Notes that the blocked command had taken nothing this many ms after the node was last sent anything. */
+  private onWaiting(upstream: UpstreamConnection, ms: number): void {
+    const { ports } = this.state;
+    const { blocker } = upstream;
+    if (!blocker?.sending || upstream.phase !== 'open') return;
+    const { at, wallAt } = upstream.remindedAt ?? blocker.sending;
+    blocker.sending = { session: blocker.sending.session, at: at + ms, wallAt: wallAt + ms };
+    upstream.remindedAt = { at: ports.now(), wallAt: ports.wall() };
+    upstream.socket.write([EMPTY_LINE]);
+  }
+
   private onMessage(upstream: UpstreamConnection, buf: Buffer, start: number, end: number): void {
-    const { overlap, output, ports } = this.state;
-    const id = upstream.messageId;
-    upstream.messageId = '';
-    const isLate = this.heardIds.isLate(id, ports);
+    const { overlap, heard, ports } = this.state;
+    const { label } = upstream;
+    upstream.label = NO_LABEL;
+    const isKept = heard.isKept(label);
+    if (isKept && upstream.resumption === 'asked') return;
     // The old upstream connection of an overlap repeats nothing, so its messages pass even if they have come out of
     // order.
-    if (isLate && upstream !== overlap?.old) return;
-    if (overlap?.passes(upstream, id, buf.subarray(start, end)) ?? true) output.pass(buf, start, end);
+    if (!isKept && heard.isLate(label, ports) && upstream !== overlap?.old) return;
+    if (overlap?.passes(upstream, label, buf.subarray(start, end)) ?? true) this.passMessage(label, buf, start, end);
+  }
+
+  /** Passes a message on, unless the subscriber has heard it. */
+  passMessage(label: Label, buf: Buffer, start = 0, end = buf.length): void {
+    const { heard, output } = this.state;
+    const patternOf = () => (wordAt(buf, start, end, 0) === 'pmessage' ? `*${wordAt(buf, start, end, 1)}` : '');
+    if (!heard.isKept(label) || !heard.isRepeat(label, patternOf())) output.pass(buf, start, end);
   }
 
   /** A request that is sent again gets all its confirmations again, and the program gets only those that it lacks. */
@@ -155,7 +199,7 @@ export class Receiver {
   }
 
   onLoss(): void {
-    this.heardIds.onUpstreamEnd(this.state.ports.now());
+    this.state.heard.onUpstreamEnd(this.state.ports.now());
     if (this.progress !== null) this.progress.heard = 0;
   }
 

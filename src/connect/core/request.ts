@@ -37,6 +37,11 @@ export class Request {
   /** How the request has last left, and its number in that session. */
   sending: Sending | null = null;
   number = 0;
+  /**
+   * Set for a `PUBLISH` that may have run, and for the `EXEC` behind such commands: the token and the number under which it
+   * has first left, and its index among the messages of its transaction. It is published again under that name.
+   */
+  firstName: readonly [token: string, number: string, index: string] | null = null;
   /** The number of its party's subscriptions up to its arrival. */
   turn = 0;
   /** For a blocking command, when it was first sent, or -1. */

@@ -112,7 +112,7 @@ export class Resolution {
     const verdictOf = (element: Buffer): Verdict => {
       if (element[0] === BULK) return element.subarray(element.indexOf(LF) + 1, -2);
       const word = element.toString('latin1', 1, element.length - 2);
-      return word === 'AGAIN' || word === 'SKIPPED' ? word : 'DOUBT';
+      return word === 'AGAIN' || word === 'REPUBLISH' || word === 'SKIPPED' ? word : 'DOUBT';
     };
     return new Map(this.asked.map((request, i) => [request, verdictOf(elements[i])]));
   }

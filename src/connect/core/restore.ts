@@ -4,6 +4,7 @@
  */
 
 import { encode, fieldOf, NodeError, type Value, type Words } from '../wire/values.ts';
+import type { Heard } from './heard.ts';
 import type { Request } from './request.ts';
 import type { Scripts } from './scripts.ts';
 import type { Settings } from './settings.ts';
@@ -11,10 +12,10 @@ import type { Step, UpstreamConnection } from './upstream-connection.ts';
 import { OPEN_SESSION } from './upstream-session.ts';
 
 /**
- * Asks a node for a goodbye, for the ids of messages, and to answer for its whole cluster. Any error in reply is
+ * Asks a node for a goodbye, for the ids of messages, for what it takes to resume, and to answer for its whole cluster. Any error in reply is
  * ignored.
  */
-export const GREETING = ['CLIENT', 'CAPA', 'goodbye', 'message-ids', 'whole-cluster'];
+export const GREETING = ['CLIENT', 'CAPA', 'goodbye', 'message-ids', 'resume', 'whole-cluster'];
 
 /**
  * While an upstream connection is subscribed to this channel, `PUBSUB NUMSUB` waits, because it would count the
@@ -31,6 +32,7 @@ export function step(words: Words, accepts?: Step['accepts']): Step {
 export interface Restoration {
   readonly settings: Settings;
   readonly scripts: Scripts;
+  readonly heard: Heard;
   /** Returns the bytes with which a queued command is sent again. */
   bytesOf(request: Request): Buffer;
   /** True if the subscriber's old upstream connection is still open. */
@@ -39,6 +41,8 @@ export interface Restoration {
   readonly needsId: boolean;
   /** Called for a subscription to which the user has lost the right. Any other failure may be one of this node. */
   onDenied(error: Error): void;
+  /** Called when it is known whether the node replays all that the subscriber has missed. */
+  onResumed(): void;
   /**
    * True if the upstream connection opens a session. `resolve` settles the requests of a lost upstream connection
    * there, and then calls back.
@@ -101,7 +105,8 @@ function loginSteps(upstream: UpstreamConnection, { settings, scripts, needsId }
   return steps;
 }
 
-function listeningSteps(upstream: UpstreamConnection, { settings, overlaps, onDenied }: Restoration): Step[] {
+function listeningSteps(upstream: UpstreamConnection, restoration: Restoration): Step[] {
+  const { settings, overlaps, onDenied } = restoration;
   upstream.isMarked = overlaps && settings.transaction === null && upstream.host.report?.saysGoodbye === true;
   const steps = upstream.isMarked ? [step(['SUBSCRIBE', MOVING], () => true)] : [];
   for (const [command, names] of Object.entries(settings.subscriptions))
@@ -115,5 +120,18 @@ function listeningSteps(upstream: UpstreamConnection, { settings, overlaps, onDe
       steps.push(step([command, name], accepts));
     }
   if (settings.isMonitor) steps.push(step(['MONITOR']));
-  return steps;
+  return steps.concat(resumingSteps(upstream, restoration));
+}
+
+function resumingSteps(upstream: UpstreamConnection, { settings, heard, onResumed }: Restoration): Step[] {
+  const { position } = heard;
+  if (position === null || settings.subscribed === 0) return [];
+  upstream.resumption = 'asked';
+  const accepts = (reply: Value) => {
+    upstream.resumption = reply === 'OK' ? 'complete' : 'none';
+    if (reply instanceof NodeError) heard.forgetPosition();
+    onResumed();
+    return true;
+  };
+  return [step(['DYNAMO', 'RESUME', position], accepts)];
 }

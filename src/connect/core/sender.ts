@@ -5,7 +5,7 @@
 
 import { decode, encode, withFirstWords } from '../wire/values.ts';
 import { isLogin } from './admission.ts';
-import { EXEC_ABORT, LOST_WRITES, nullReply } from './answers.ts';
+import { EXEC_ABORT, IN_DOUBT, LOST_WRITES, nullReply } from './answers.ts';
 import { type Kind, timeoutAt } from './command-kinds.ts';
 import type { Move } from './move.ts';
 import { Request, type Transaction } from './request.ts';
@@ -132,7 +132,7 @@ export class Sender {
     else if (kind === 'unwatch' || name === 'reset') upstream.watch = 'none';
     if (request.isLocal) return null;
     if (kind === 'write') confirmations.noteWrite();
-    if (kind === 'read' || kind === 'write') return this.withScript(upstream, request);
+    if (kind === 'read' || kind === 'write') return this.rewritten(upstream, request);
     if (kind === 'blocking') return this.noteBlocking(upstream, request);
     if (kind === 'wait' && !confirmations.admitWait(request)) request.answerLocally(LOST_WRITES);
     if (kind === 'session') upstream.session.begin(upstream.host.sessions);
@@ -142,10 +142,12 @@ export class Sender {
   }
 
   /**
-   * Returns the request with the text of its script in place of the SHA1, if the upstream connection may lack that
-   * script.
+   * Returns the bytes to send in place of a request, or null. A message that may have been published goes under its first
+   * name, and a script that the upstream connection may lack has its text in place of the SHA1.
    */
-  withScript(upstream: UpstreamConnection, request: Request): Buffer | null {
+  rewritten(upstream: UpstreamConnection, request: Request): Buffer | null {
+    if (request.firstName !== null)
+      return encode(['DYNAMO', 'REPUBLISH'].concat(request.firstName, request.words.slice(1)));
     if (upstream.loaded === null || !this.usesEval || !request.name.startsWith('evalsha')) return null;
     const sha = request.word(1);
     const text = upstream.loaded.has(sha) ? undefined : this.state.backend.scripts.textOf(sha);
@@ -159,13 +161,14 @@ export class Sender {
     const { confirmations, settings } = this.state;
     transaction.hasSettings ||= request.kind === 'setting';
     if (request.kind === 'setting') onLogin(upstream);
-    if (request !== transaction.last) return request.isLocal ? null : this.withScript(upstream, request);
+    if (request !== transaction.last) return request.isLocal ? null : this.rewritten(upstream, request);
     const { watch } = upstream;
     upstream.watch = 'none';
     upstream.isCaching = false;
     if (request.kind === 'discard' || request.isLocal) return null;
     if (watch === 'lost' || transaction.isDirty) {
-      request.answer = transaction.isDirty ? EXEC_ABORT : nullReply(settings.protocol);
+      const refusal = transaction.isDirty ? EXEC_ABORT : nullReply(settings.protocol);
+      request.answer = request.firstName === null ? refusal : IN_DOUBT;
       return DISCARD;
     }
     if (transaction.hasWrites) confirmations.noteWrite();
@@ -179,6 +182,7 @@ export class Sender {
     const { confirmations, ports } = this.state;
     const { name, sentAt } = request;
     upstream.blocker = request;
+    upstream.remindedAt = null;
     if (name !== 'xread') {
       confirmations.noteWrite();
       this.state.party.gaps.poppers.add(this.state);

@@ -7,6 +7,7 @@ import type { Admission } from './admission.ts';
 import type { Backend } from './backend.ts';
 import type { Confirmations } from './confirmations.ts';
 import type { CircuitOptions, Front } from './front.ts';
+import type { Heard } from './heard.ts';
 import type { Lifecycle } from './lifecycle.ts';
 import type { Output } from './output.ts';
 import type { Overlap } from './overlap.ts';
@@ -29,8 +30,11 @@ export interface CircuitState extends Popper {
   readonly tracking: Tracking;
   readonly admission: Admission;
   readonly confirmations: Confirmations;
+  readonly heard: Heard;
   upstream: UpstreamConnection | null;
   overlap: Overlap | null;
   /** Makes the circuit go on soon. */
   wake(): void;
+  /** Handles the loss of messages, or with an error the loss of a subscription or of the tracking. */
+  onGap(error: Error | null): void;
 }

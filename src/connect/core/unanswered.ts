@@ -5,18 +5,22 @@
  */
 import { IN_DOUBT, LOST_MULTI, NO_REPLY, NOT_QUEUED, NOT_REPEATED, OK, QUEUED } from './answers.ts';
 import type { Request, Transaction } from './request.ts';
+import { coversPops } from './upstream-session.ts';
 
 /** A request is given up after this many lost upstream connections, because it may be the reason for which they end. */
 const MAX_LOSSES = 5;
 
-/** The reply of a request that has run, or why it has none. `SKIPPED` has changed nothing, but must not run again. */
-export type Verdict = Buffer | 'AGAIN' | 'SKIPPED' | 'DOUBT';
+/** The reply of a request that has run, or why it has none. `SKIPPED` has changed nothing, but must not run again.
+ * `REPUBLISH` may have published its messages, and must run again under its first name. */
+export type Verdict = Buffer | 'AGAIN' | 'REPUBLISH' | 'SKIPPED' | 'DOUBT';
 
 export interface Loss {
   readonly verdicts: ReadonlyMap<Request, Verdict> | null;
   /** True if the node has said that no request without a reply has run. */
   readonly isSettled: boolean;
   readonly resends: boolean;
+  /** True if the program has closed, and so waits for no item any more. */
+  readonly hasEnded: boolean;
 }
 
 function mayHaveWritten({ isLocal, kind, transaction, answer }: Request): boolean {
@@ -30,15 +34,42 @@ function mayHaveWritten({ isLocal, kind, transaction, answer }: Request): boolea
 export const mayHaveRun = (request: Request) =>
   mayHaveWritten(request) || (!request.isLocal && request.kind === 'blocking' && request.transaction === null);
 
+/**
+ * Returns true if the request is not sent again without a verdict. Without a session a blocking pop is, as it would be by
+ * any library, because nearly all of them have only waited.
+ */
+function needsVerdict(request: Request, { hasEnded }: Loss): boolean {
+  const { name, sending } = request;
+  if (mayHaveWritten(request)) return true;
+  return mayHaveRun(request) && name !== 'xread' && !hasEnded && sending !== null && coversPops(sending.session);
+}
+
 /** Returns true if neither this request nor any before it may be sent again. */
-function isBarrier(request: Request, { isSettled, resends, verdicts }: Loss): boolean {
+function isBarrier(request: Request, loss: Loss): boolean {
+  const { isSettled, resends, verdicts } = loss;
   if (request.isLocal) return false;
   // `SHUTDOWN` has run although it has no reply. Sent again, it would stop every node in turn.
   if (request.kind === 'shutdown' && request.transaction === null) return true;
   if (isSettled) return false;
   const isCounted = mayHaveWritten(request) || (request.kind === 'read' && request.transaction === null);
   const isGivenUp = isCounted && ++request.losses > MAX_LOSSES;
-  return (mayHaveWritten(request) && !verdicts?.has(request)) || isGivenUp || !resends;
+  return (needsVerdict(request, loss) && !verdicts?.has(request)) || isGivenUp || !resends;
+}
+
+/** Returns true if the request has left under another name, so that no answer may say that it has changed nothing. */
+export const mayHavePublished = ({ firstName, kind, transaction }: Request) =>
+  firstName !== null && (transaction === null || kind === 'exec');
+
+/** Gives their first names to the messages of a `PUBLISH` or a transaction that has the verdict `REPUBLISH`. */
+function nameMessages(last: Request, sent: readonly Request[]): void {
+  const { transaction, sending, number } = last;
+  const own =
+    transaction === null ? [last] : [...transaction.queued!, ...sent.filter((one) => one.transaction === transaction)];
+  for (const [index, request] of own
+    .filter(({ name }) => name === 'publish')
+    .concat(last)
+    .entries())
+    request.firstName ??= [sending!.session.token!, String(number), String(index)];
 }
 
 /**
@@ -46,6 +77,7 @@ function isBarrier(request: Request, { isSettled, resends, verdicts }: Loss): bo
  */
 function refusalOf(request: Request): Buffer | null {
   const { kind, transaction } = request;
+  if (mayHavePublished(request)) return IN_DOUBT;
   if (transaction !== null && kind === 'exec') return request.answer ?? LOST_MULTI;
   if (transaction !== null)
     return kind === 'multi' || kind === 'discard' ? OK : (NOT_QUEUED.get(request.name) ?? QUEUED);
@@ -60,16 +92,15 @@ function refusalOf(request: Request): Buffer | null {
  * @param verdict that of the request, or of the end of its transaction
  * @param isBarred true if the request must not be sent again
  */
-function answerTo(request: Request, verdict: Verdict | undefined, isBarred: boolean): Buffer | null {
+function answerTo(request: Request, verdict: Verdict | undefined, isBarred: boolean, loss: Loss): Buffer | null {
   const { kind, transaction } = request;
   if (kind === 'session') return NO_REPLY;
   const isEnd = transaction === null || request === transaction.last;
-  if (verdict === 'AGAIN') return isBarred ? refusalOf(request) : null;
+  if (verdict === 'AGAIN' || verdict === 'REPUBLISH') return isBarred ? refusalOf(request) : null;
   if (verdict === 'SKIPPED') return refusalOf(request);
   if (verdict instanceof Buffer && isEnd && kind !== 'watch') return transaction?.hasSettings ? IN_DOUBT : verdict;
   if (verdict instanceof Buffer) return refusalOf(request);
-  // A pop in doubt is sent again, because nearly all blocked commands have only waited.
-  const hasDoubt = verdict === 'DOUBT' && mayHaveWritten(transaction?.last ?? request);
+  const hasDoubt = verdict === 'DOUBT' && needsVerdict(transaction?.last ?? request, loss);
   if (!isBarred && !hasDoubt) return null;
   return mayHaveRun(request) ? IN_DOUBT : refusalOf(request);
 }
@@ -79,6 +110,8 @@ function answerTo(request: Request, verdict: Verdict | undefined, isBarred: bool
  * that is now partly answered and so can't go on.
  */
 export function settle(sent: readonly Request[], loss: Loss): { doubts: number; cut: Transaction | null } {
+  for (const [request, verdict] of loss.verdicts ?? [])
+    if (verdict === 'REPUBLISH' && request === (request.transaction?.last ?? request)) nameMessages(request, sent);
   const last = sent.map((request) => isBarrier(request, loss)).lastIndexOf(true);
   const answers = sent.map((request, i) => {
     const { transaction } = request;
@@ -87,7 +120,7 @@ export function settle(sent: readonly Request[], loss: Loss): { doubts: number; 
     const isOpen = transaction !== null && (transaction.last === null || !loss.verdicts?.has(transaction.last));
     if (request.isLocal) return null;
     if (request.starts?.mayRepeat(loss.isSettled) === false) return NOT_REPEATED;
-    return answerTo(request, isOpen ? undefined : verdict, i <= last);
+    return answerTo(request, isOpen ? undefined : verdict, i <= last, loss);
   });
   // A `WATCH` that is sent again would cover reads that are not.
   const lastAnswered = answers.findLastIndex((answer) => answer !== null && answer !== NO_REPLY);
@@ -106,7 +139,7 @@ export function loseTransaction(transaction: Transaction, requests: readonly Req
   transaction.phase = 'lost';
   for (const request of requests)
     if (request.placedIn === transaction && !request.isLocal)
-      request.answerLocally(request.kind === 'discard' ? OK : LOST_MULTI);
+      request.answerLocally(request.kind === 'discard' ? OK : mayHavePublished(request) ? IN_DOUBT : LOST_MULTI);
 }
 
 /**
@@ -115,7 +148,8 @@ export function loseTransaction(transaction: Transaction, requests: readonly Req
  */
 export function answerAtClose(requests: readonly Request[], resends: boolean): void {
   const last = resends
-    ? requests.findLastIndex(({ isLocal, kind }) => isLocal && kind !== 'quit')
+    ? requests.findLastIndex((request) => (request.isLocal ? request.kind !== 'quit' : mayHavePublished(request)))
     : requests.length - 1;
-  for (const request of requests.slice(0, last + 1)) if (!request.isLocal) request.answerLocally(NOT_REPEATED);
+  for (const request of requests.slice(0, last + 1))
+    if (!request.isLocal) request.answerLocally(mayHavePublished(request) ? IN_DOUBT : NOT_REPEATED);
 }

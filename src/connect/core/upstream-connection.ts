@@ -6,9 +6,10 @@ import type { Host } from '../health/host.ts';
 import { Framer, Parts } from '../wire/framer.ts';
 import type { Ports, Socket, SocketHandler, Timer } from '../wire/ports.ts';
 import { decode, NodeError, type Value } from '../wire/values.ts';
+import { NO_LABEL } from './heard.ts';
 import type { Request } from './request.ts';
 import type { WatchState } from './settings.ts';
-import { UpstreamSession } from './upstream-session.ts';
+import { type Moment, UpstreamSession } from './upstream-session.ts';
 
 /** After this side has closed, the upstream connection ends when it has read nothing for this many ms. */
 const LINGER_MS = 1500;
@@ -88,8 +89,15 @@ export class UpstreamConnection {
   error: Error | null = null;
   /** The node's id for this connection, or null if it is unknown. */
   id: number | null = null;
-  /** The id that the node has announced for the next message, or ''. */
-  messageId = '';
+  /** What the node has said about the next message. */
+  label = NO_LABEL;
+  /**
+   * - `asked`: `DYNAMO RESUME` has no reply yet. The kept messages and the positions before that reply are dropped.
+   * - `complete`: the node replays every message that the subscriber has missed.
+   */
+  resumption: 'none' | 'asked' | 'complete' = 'none';
+  /** The position that the node has given while the messages of this upstream connection had to wait, or null. */
+  position: string | null = null;
   /** True if `GREETING` has left since the last login. A node refuses it before a login. */
   isGreeted = false;
   /** True if the program has changed the node's connection in a way that `RESET` does not undo. */
@@ -100,6 +108,8 @@ export class UpstreamConnection {
   isCaching = false;
   /** The blocking command that has no reply. The node would run nothing behind it, so nothing is sent. */
   blocker: Request | null = null;
+  /** When the node was last sent anything for the blocker, or null if that was the command itself. */
+  remindedAt: Moment | null = null;
   /**
    * The SHA1s whose text this upstream connection has sent. It is null for a circuit's first upstream connection, where
    * the program loads them.

@@ -7,14 +7,20 @@ import type { Value } from '../wire/values.ts';
 
 export const OPEN_SESSION = ['DYNAMO', 'SESSION'];
 
-/** Where a request stands in its session. The requests that leave together share the two times. */
-export interface Sending {
-  /** The token, which is null until the node has given it, or if the node has refused. */
-  readonly session: { token: string | null };
-  /** The time on the monotonic clock and on the wall clock, in ms. */
+/** A time on the monotonic clock and on the wall clock, in ms. */
+export interface Moment {
   readonly at: number;
   readonly wallAt: number;
 }
+
+/** Where a request stands in its session. It has had no effect before the moment, which is usually when it has left. */
+export interface Sending extends Moment {
+  /** The token, which is null until the node has given it, or if the node has refused. */
+  readonly session: { token: string | null };
+}
+
+/** Returns true if the nodes can tell whether any blocking pop of this session has taken something. The token says that. */
+export const coversPops = ({ token }: Sending['session']) => token?.split('.')[3] === '2';
 
 export class UpstreamSession {
   /** The session that the next request belongs to. */

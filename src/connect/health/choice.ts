@@ -64,7 +64,11 @@ export class Choice {
     const { health, party } = this;
     if (health.hosts.length === 1) return health.hosts[0];
     const { preferred, good } = health.findings;
-    const known = [wished, preferred, party.host].find((host) => host && good.includes(host) && !this.isShunned(host));
+    // Two hosts may lead to one node.
+    const ofParty = party.host?.id === preferred?.id ? party.host : null;
+    const known = [wished, ofParty, preferred, party.host].find(
+      (host) => host && good.includes(host) && !this.isShunned(host),
+    );
     const host = known ?? this.survey(good);
     if (host === null || (host.isInQuestion && host.silentMs < SILENT_MS)) return null;
     const isPartyHost = party.movesTogether && party.host !== null && good.includes(party.host);

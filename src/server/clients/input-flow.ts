@@ -34,6 +34,7 @@ import { Thaw } from './thaw.ts';
 
 /** Beyond this many bytes in the journal's open batch, each command first checks whether the store is overloaded. */
 const LONG_BATCH_BYTES = 1024 * 1024;
+const LF = 10;
 /** Under these holds the client has its place in a queue, and needs no second one. */
 const QUEUED = HOLD.backpressure | HOLD.turn;
 
@@ -84,6 +85,8 @@ export class InputFlow {
     this.dispatch.beginTick();
     this.server.stats.netIn += end - start;
     client.netIn += end - start;
+    // An empty line is no command, and would pile up behind a blocked one (`execution/wait-notices`).
+    if (end - start === 1 && buf[start] === LF && client.suspension.blockId !== 0 && input.buffer === null) return;
     if (client.reads++ === 0) this.logInByCertificate(client);
     client.lastMs = input.lastMs = this.dispatch.now;
     if (limits.isDue) limits.enforce(this.dispatch.now);

@@ -25,19 +25,23 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isForwarded, isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
-import { encodeBackupReply } from '../forwarding/backup-reply.ts';
+import { encodeBackupReply, recordedReply, withReads } from '../forwarding/backup-reply.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { CurrentCommand } from './current-command.ts';
 import { LateReply } from './late-reply.ts';
 import type { LaterCommands } from './later-commands.ts';
 import type { Operations } from './operations.ts';
+import { overtakenReads } from './overtaken-reads.ts';
 
 type RunnerView = Pick<
   Runner,
   'keys' | 'store' | 'table' | 'output' | 'deferred' | 'hasFlushed' | 'dbOf' | 'effects' | 'publisher'
 >;
 
-type ClusterView = Pick<Cluster, 'status' | 'peers' | 'ring' | 'replicator' | 'fanOut' | 'uncommitted' | 'replyCache'>;
+type ClusterView = Pick<
+  Cluster,
+  'status' | 'peers' | 'ring' | 'replicator' | 'fanOut' | 'uncommitted' | 'replyCache' | 'hasOlderMember'
+>;
 
 /** A list of length one, so that the loop over a single-key command's keys needs no allocation. */
 const SINGLE_KEY = [0];
@@ -123,7 +127,7 @@ export class Commit {
     const stamp = hasWritten && client.stamp !== null ? this.stampOfWrite(client, command, start) : null;
     const isNamed = hasWritten && (stamp !== null || isForwarded(client));
     const reply = isNamed ? replyBytes(runner.output.w.buf, start, end) : UNSURE;
-    const recorded = stamp === null ? null : stamp.keeps(reply.length) && runner.deferred === null ? reply : UNSURE;
+    const recorded = stamp === null ? null : this.recordOf(stamp, reply, changes);
     let request: RequestName | null = null;
     if (isNamed && isForwarded(client)) {
       request = this.requestOf(client, command, argv, reply);
@@ -174,6 +178,17 @@ export class Commit {
     const { current, cluster, runner } = this;
     const isFenceable = current.needsCopy && cluster.ring.owners.size > 1;
     return isFenceable ? recordedStamp(stamp, blocks, runner.output.w.buf, start) : null;
+  }
+
+  /** Returns what the record of a session's write keeps: its reply, its messages and the reads that it overtakes. */
+  private recordOf(stamp: Stamp, reply: Buffer, changes: UndoRecord | null): Buffer {
+    const { runner, cluster } = this;
+    if (!stamp.keeps(reply.length) || runner.deferred !== null) return UNSURE;
+    const recorded = runner.publisher.hasPublished ? recordedReply(reply, runner.publisher.published, cluster) : reply;
+    let read = changes;
+    while (read !== null && !cluster.uncommitted.isRead(read.o.slot)) read = read.next;
+    if (read === null || cluster.hasOlderMember) return recorded;
+    return withReads(recorded, overtakenReads(runner, cluster.replicator, this.operations, stamp, changes!));
   }
 
   /** Takes over the messages and notifications that the handler has produced, to send them when the command commits. */

@@ -17,6 +17,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import { nameOf } from '../../cluster/leases/lock-table.ts';
 import type { QuorumBatch, Refusal } from '../../cluster/quorum/quorum-batch.ts';
 import type { Delta } from '../../cluster/replication/delta.ts';
+import { UNDONE, UNSURE } from '../../cluster/replication/reply-cache.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyPlaceholder } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
@@ -49,7 +50,16 @@ type RunnerView = Pick<Runner, 'server' | 'store' | 'log' | 'table' | 'output' |
 
 type ClusterView = Pick<
   Cluster,
-  'options' | 'replicator' | 'uncommitted' | 'reads' | 'fetcher' | 'stateTransfer' | 'groups' | 'sleep' | 'flushWrites'
+  | 'options'
+  | 'replicator'
+  | 'uncommitted'
+  | 'reads'
+  | 'fetcher'
+  | 'stateTransfer'
+  | 'groups'
+  | 'sleep'
+  | 'flushWrites'
+  | 'replyCache'
 >;
 
 /** A command is rerun at most this many times. After that its client gets `-TRYAGAIN`. */
@@ -306,6 +316,10 @@ export class Rollbacks {
     const isOvertaken = (run: Retracted) => run.op.tag === 0 && byOrder(run, lastDropped.get(run.op.client) ?? run) < 0;
     for (const run of runs) {
       if (dropped.has(run)) continue;
+      // Only a forwarded write of a session has been recorded as begun.
+      const { stamp, tag, recordedReply } = run.op;
+      if (recordedReply !== null && tag !== 0)
+        this.cluster.replyCache.record(stamp!.tag, stamp!.serial, stamp!.mark, UNDONE, UNSURE);
       if (isOvertaken(run)) this.fail(run.op, run.placeholder, OVERTAKEN);
       else this.runAgain(run.op, run.placeholder, run.argv, true);
     }

@@ -10,6 +10,7 @@ import { breaks } from '../../base/planted-bugs.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
 import type { Server } from '../../services/context.ts';
 import { BEGIN, END, type Mark, NO_CONNECTION } from '../../services/pubsub/pubsub.ts';
+import type { MessageName } from '../../services/pubsub/repeats.ts';
 import type { Client } from '../../session/client.ts';
 import type { Kind } from '../../session/subscriptions.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
@@ -27,8 +28,8 @@ interface PublishingCommand {
 export class Publisher {
   hasPublished = false;
   /**
-   * The messages of the last command that has published, if that command was forwarded or may be repeated (`Request`).
-   * They are stored with its reply, in a group's log or in a backup reply, so that they outlive this node.
+   * The messages of the last command that has published, if that command was forwarded, may be repeated (`Request`) or
+   * belongs to a session. They are stored with its reply, in a group's log or in a backup reply, so that they outlive this node.
    */
   published: Published[] = [];
   /**
@@ -49,22 +50,23 @@ export class Publisher {
   /**
    * Queues a message, which is sent when the current command's writes are committed.
    * @param isPart True if the message comes from a script or transaction, which may also write.
+   * @param name The name under which the message was first published, if it is published again.
    */
-  publish(kind: Kind, channel: string, message: string, isPart: boolean): void {
+  publish(kind: Kind, channel: string, message: string, isPart: boolean, name?: MessageName): void {
     const { command, listeners } = this;
     if (!this.hasPublished && listeners.size > 0) listeners.clear();
     if (!this.hasPublished && this.published.length > 0) this.published = [];
     if (!this.hasPublished) this.endMarker = null;
     this.hasPublished = true;
     const { client } = command;
-    if (isInternal(client) && (client.request !== null || client.originPeer !== null))
-      this.published.push({ kind, channel, message });
+    const isRepeatable = isInternal(client) && (client.request !== null || client.originPeer !== null);
+    if (isRepeatable || client.stamp?.isCovered) this.published.push({ kind, channel, message });
     if (isPart) command.server.channels.addListeners(kind, channel, listeners);
     const { ownMessages } = this;
     if (ownMessages !== null)
       for (const copy of command.server.channels.copiesFor(command.client, kind, channel, message))
         ownMessages.push(copy);
-    command.effect(this.sending(kind, channel, message));
+    command.effect(this.sending(kind, channel, message, name));
   }
 
   /**
@@ -86,7 +88,7 @@ export class Publisher {
     effects.unshift(this.sending(BEGIN, name, nodes));
     effects.push(this.sending(END, name, nodes));
     this.endMarker = { kind: END, channel: name, message: nodes };
-    return () => server.channels.publish(END, name, nodes);
+    return () => server.channels.notify(END, name, nodes);
   }
 
   /**
@@ -98,12 +100,16 @@ export class Publisher {
     return this.endMarker === null ? this.published : [...this.published, this.endMarker];
   }
 
-  private sending(kind: Kind | Mark, channel: string, message: string): () => void {
+  private sending(kind: Kind | Mark, channel: string, message: string, name?: MessageName): () => void {
     const { client, server } = this.command;
     if (!isInternal(client) || client.originPeer === null || breaks.publishesWhereRun) {
-      const connection = connectionOf(client);
-      const skipsOwn = this.ownMessages !== null;
-      return () => server.channels.publish(kind, channel, message, connection, skipsOwn);
+      const source = {
+        connection: connectionOf(client),
+        stamp: client.stamp,
+        name,
+        skipsOwn: this.ownMessages !== null,
+      };
+      return () => server.channels.publish(kind, channel, message, source);
     }
     const replier = client.firstRun ?? client;
     // The reply must reach the forwarding node after the message, so it can't be piggybacked on the replicated write.

@@ -5,16 +5,19 @@
  *
  * Invariant: a backup reply includes the Pub/Sub messages of the same run, so a client never gets a reply whose messages
  * were lost with the coordinator. Without messages it is plain RESP. Otherwise it consists of `WITH_MESSAGES`, the list
- * of messages, and the RESP. Replicas do not look into it, so only the forwarding node must know this form.
+ * of messages, and the RESP. Replicas do not look into it, so only the forwarding node must know this form. The
+ * record of a session's command has the same form, for the node that resolves the session. It may begin with
+ * `WITH_READS` and the replies of earlier reads.
  */
-import { ByteReader, ByteWriter, writeList } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { sumOf } from '../../base/lists.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
 import { UNSURE } from '../../cluster/replication/reply-cache.ts';
 import { readMessage, writeMessage } from '../../services/pubsub/message-forms.ts';
+import { CHANNEL } from '../../session/subscriptions.ts';
 
-/** No RESP reply begins with this byte. */
-const WITH_MESSAGES = 0;
+/** No RESP reply begins with one of these bytes. `SPREAD` in `cluster/replication/reply-cache` is a third. */
+const [WITH_MESSAGES, WITH_READS] = [0, 1];
 /** The most bytes of messages that a backup reply can include. */
 export const MAX_BACKUP_MESSAGE_BYTES = 1024 * 1024;
 /** The most bytes that a message, or the list itself, takes beside the texts. */
@@ -30,6 +33,47 @@ export function encodeBackupReply(reply: Buffer, messages: readonly Published[])
   writeList(w, messages, ({ kind, channel, message }) => writeMessage(w, kind, channel, message));
   w.bytes(reply);
   return w.buf.subarray(0, w.pos);
+}
+
+/**
+ * Returns what the record of a session's command keeps: its backup reply, with the messages that can be published again.
+ * A member of 0.10.0 may have to read the record, and knows only plain replies.
+ */
+export function recordedReply(
+  reply: Buffer,
+  messages: readonly Published[],
+  cluster: { hasOlderMember: boolean },
+): Buffer {
+  if (messages.length === 0 || cluster.hasOlderMember) return reply;
+  return encodeBackupReply(
+    reply,
+    messages.filter(({ kind }) => kind === CHANNEL),
+  );
+}
+
+/** A read that a write of its session has overtaken (`server/commit/overtaken-reads`). */
+export interface OvertakenRead {
+  readonly mark: number;
+  readonly reply: Buffer;
+}
+
+export function withReads(recorded: Buffer, reads: readonly OvertakenRead[]): Buffer {
+  if (reads.length === 0 || recorded.length === 0) return recorded;
+  const w = new ByteWriter();
+  w.u8(WITH_READS);
+  writeList(w, reads, ({ mark, reply }) => {
+    w.u53(mark);
+    w.str(reply.latin1Slice());
+  });
+  w.bytes(recorded);
+  return w.buf.subarray(0, w.pos);
+}
+
+export function splitReads(recorded: Buffer): [reads: OvertakenRead[], rest: Buffer] {
+  if (recorded[0] !== WITH_READS) return [[], recorded];
+  const r = new ByteReader(recorded, 1);
+  const reads = readList(r, () => ({ mark: r.u53(), reply: Buffer.from(r.str(), 'latin1') }));
+  return [reads, recorded.subarray(r.pos)];
 }
 
 /** Returns the parts of a backup reply. `messages` is null if it has none. */

@@ -10,25 +10,25 @@
  */
 import { assert } from '../../base/assert.ts';
 import type { ByteWriter } from '../../base/bytes.ts';
+import { pushAt } from '../../base/lists.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_FENCE } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { FORGET_MS } from '../../cluster/replication/fences.ts';
+import { provenReply, SPREAD, TAKEN } from '../../cluster/replication/reply-cache.ts';
 import type { Runner } from '../execution/runner.ts';
+import { Completion } from './completion.ts';
 import { FENCE_MS, MemberCalls } from './member-calls.ts';
 
 type RunnerView = Pick<Runner, 'store' | 'clock' | 'timers'>;
-
-type ClusterView = Pick<
-  Cluster,
-  'self' | 'peers' | 'rpc' | 'membership' | 'ring' | 'deadLinks' | 'replyCache' | 'fences' | 'sleep'
->;
 
 export interface FenceResult {
   /** For each command number, the command's reply as stored by each member that has accepted its write. */
   readonly replies: Map<number, Buffer[]>;
   /** For each command number, the id of one member that has accepted the write. This node is preferred. */
   readonly takers: Map<number, string>;
+  /** The numbers of the writes that too few members had accepted, and that they have completed (`completion.ts`). */
+  completed: ReadonlySet<number>;
   /**
    * The monotonic time in ms since which all members' records are complete. If a command was sent after this time and
    * has no entry in `replies`, no member has accepted it. Infinite if a member did not respond.
@@ -37,13 +37,15 @@ export interface FenceResult {
 }
 
 export class Fencing {
+  readonly completion: Completion;
   private readonly runner: RunnerView;
-  private readonly cluster: ClusterView;
+  private readonly cluster: Cluster;
   private readonly calls: MemberCalls;
 
-  constructor(runner: RunnerView, cluster: ClusterView) {
+  constructor(runner: RunnerView, cluster: Cluster) {
     this.runner = runner;
     this.cluster = cluster;
+    this.completion = new Completion(runner, cluster);
     this.calls = new MemberCalls(cluster, runner.timers, ASK_FENCE, async (reader, writer) => {
       const coordinatorId = reader.str();
       const tag = reader.u32();
@@ -65,8 +67,15 @@ export class Fencing {
    * @param lost The unresponsive coordinator to which the commands were sent.
    * @param ids The commands' numbers in ascending order. The fence covers every number up to the last.
    * @param sentAt The time at which the first command was sent, in monotonic ms.
+   * @param takersOf Returns the number of members that must have the write of a command, so that its reply counts.
    */
-  async ask(lost: Peer, tag: number, ids: readonly number[], sentAt: number): Promise<FenceResult> {
+  async ask(
+    lost: Peer,
+    tag: number,
+    ids: readonly number[],
+    sentAt: number,
+    takersOf: (id: number) => number,
+  ): Promise<FenceResult> {
     assert(
       ids.every((id, index) => index === 0 || id > ids[index - 1]),
       'the commands to fence are in ascending order',
@@ -77,8 +86,10 @@ export class Fencing {
       writer.u32(tag);
       for (const id of ids) writer.u53(id);
     };
-    const found: FenceResult = { replies: new Map(), takers: new Map(), completeSince: 0 };
+    const found: FenceResult = { replies: new Map(), takers: new Map(), completed: new Set(), completeSince: 0 };
+    const taken = new Map<string, number[]>();
     const add = (memberId: string, id: number, reply: Buffer) => {
+      pushAt(taken, memberId, id);
       found.replies.set(id, [...(found.replies.get(id) ?? []), reply]);
       if (found.takers.get(id) !== self) found.takers.set(id, memberId);
     };
@@ -101,6 +112,17 @@ export class Fencing {
     for (const { id, reply } of own.found) add(self, id, reply);
     found.completeSince = Math.max(found.completeSince, own.completeSince);
     await Promise.all(responses);
+    const isShort = (id: number) => {
+      const replies = found.replies.get(id)!;
+      return replies.some(({ length }) => length > 0) && (replies.length < takersOf(id) || replies[0][0] === SPREAD);
+    };
+    const short = [...taken].map(([taker, ids]) => [taker, ids.filter(isShort)] as const);
+    found.completed = await this.completion.complete({ lost: lost.id, tag, serial: 0 }, new Map(short));
+    for (const [id, replies] of found.replies)
+      found.replies.set(
+        id,
+        replies.map((reply) => provenReply(reply, found.completed.has(id))),
+      );
     // A member's records do not reach back far enough, for example because it has restarted. Only the coordinator knows
     // the outcome then, so give it time to reply.
     if (Number.isFinite(found.completeSince) && found.completeSince > sentAt) await this.cluster.sleep(FENCE_MS);
@@ -117,7 +139,7 @@ export class Fencing {
     fences.addForwarded(coordinatorId, tag, ids.at(-1) ?? 0);
     const wanted = new Set(ids);
     const { completeSince } = replyCache;
-    const found = replyCache.find(tag, 0, ids[0]).filter(({ id }) => wanted.delete(id));
+    const found = replyCache.find(tag, 0, ids[0]).filter(({ id, kind }) => kind === TAKEN && wanted.delete(id));
     // Write the journal before reporting these writes. The coordinator may drop them, which leaves only this copy.
     if (found.length > 0 && journal.failure === null) await journal.flush();
     return { found, completeSince };

@@ -35,7 +35,7 @@ interface Sending {
  * @param replies One reply for each member that has accepted the write. It is empty if that member does not know it.
  * @param completeSince The members' reports are complete for commands sent at or after this time.
  * @param takers The number of members that must have the write. The coordinator does not count, as it may drop its
- *   copy.
+ *   copy. It is 0 for a write that has been completed (`completion.ts`).
  */
 export function outcomeOf(
   { at, mayBeFenced, isDropped }: Sending,
@@ -45,7 +45,7 @@ export function outcomeOf(
 ): Buffer | 'again' | 'unknown' {
   if (replies.length === 0) return mayBeFenced && completeSince <= at ? 'again' : 'unknown';
   const known = replies.filter((reply) => reply.length > 0);
-  return isDropped || known.length < takers ? 'unknown' : known[0];
+  return known.length < Math.max(1, takers) || (isDropped && takers > 0) ? 'unknown' : known[0];
 }
 
 /**

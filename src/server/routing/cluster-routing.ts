@@ -43,6 +43,7 @@ export class ClusterRouting implements Routing, CommandRouting {
   readonly order: ConnectionOrder;
   readonly backpressure: Backpressure;
   readonly waitForReplicas: WaitForReplicas;
+  readonly fencing: Fencing;
   readonly forwardSender: ForwardSender;
   readonly forwardReceiver: ForwardReceiver;
   private readonly quorums: CommandQuorums;
@@ -57,7 +58,8 @@ export class ClusterRouting implements Routing, CommandRouting {
     const current = new CurrentCommand(cluster.routes);
     const operations = new Operations(runner.store, runner.table, current, cluster.replyCache);
     const receiverOrder = new ReceiverOrder();
-    this.forwardSender = new ForwardSender(runner, cluster, receiverOrder, new Fencing(runner, cluster));
+    this.fencing = new Fencing(runner, cluster);
+    this.forwardSender = new ForwardSender(runner, cluster, receiverOrder, this.fencing);
     this.forwardReceiver = new ForwardReceiver(runner, cluster, receiverOrder);
     const { pending } = this.forwardSender;
     this.backpressure = new Backpressure(() => this.forwardSender.weight + cluster.groups.undecidedCount);

@@ -23,7 +23,7 @@ import {
   UNREADABLE,
 } from '../../base/errors.ts';
 import type { Group } from '../../cluster/consensus/group.ts';
-import { bytesOfReceipts, type Published, type Receipt } from '../../cluster/consensus/protocol.ts';
+import { bytesOfReceipts, type CommandId, type Published, type Receipt } from '../../cluster/consensus/protocol.ts';
 import { MAX_RECEIPT_BYTES, type Request } from '../../cluster/consensus/requests.ts';
 import { READ, type ReplyCache, replyBytes, SMALL_REPLY_BYTES } from '../../cluster/replication/reply-cache.ts';
 import type { Command } from '../../commands/core/table.ts';
@@ -208,10 +208,8 @@ export class GroupCommands {
   private receiptsOf(request: Request | null, stamp: Stamp | null, reply: Buffer | null): readonly Receipt[] {
     const forwarded = request === null ? null : this.receiptOf(request, reply);
     if (stamp === null) return forwarded === null ? NO_RECEIPTS : [forwarded];
-    const isKept = reply !== null && stamp.keeps(reply.length) && !MAX_RECEIPT_BYTES.isExceededBy(reply.length);
-    const text = isKept ? (forwarded?.reply ?? reply.latin1Slice()) : null;
-    const { tag, mark: sequence, serial: connection } = stamp;
-    const own = { tag, sequence, connection, reply: text, published: NOTHING_PUBLISHED };
+    const id = { tag: stamp.tag, sequence: stamp.mark, connection: stamp.serial };
+    const own = this.receiptOf(id, reply !== null && stamp.keeps(reply.length) ? reply : null);
     return forwarded === null ? [own] : [forwarded, own];
   }
 
@@ -219,7 +217,7 @@ export class GroupCommands {
    * Builds the receipt from which a repeat of the command is answered. A reply that is too large is left out.
    * @param reply Null if the reply is deferred and not available yet.
    */
-  private receiptOf({ tag, sequence, connection }: Request, reply: Buffer | null): Receipt {
+  private receiptOf({ tag, sequence, connection }: CommandId, reply: Buffer | null): Receipt {
     const { publisher, effects } = this.runner;
     // A command that was undone has no effects, and its messages are not sent.
     const hasPublished = publisher.hasPublished && effects !== null;

@@ -27,7 +27,7 @@ import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Group } from '../../cluster/consensus/group.ts';
-import { lacksHomes, type Route } from '../../cluster/replication/routes.ts';
+import { lacksHomes, type Route, type Routes } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { type Client, SEVERAL } from '../../session/client.ts';
@@ -65,6 +65,7 @@ type RunnerView = Pick<
   | 'suspend'
   | 'retry'
   | 'refuseNow'
+  | 'sessions'
   | 'dbOf'
 >;
 
@@ -275,11 +276,35 @@ export class Router {
     );
   }
 
+  /**
+   * Returns the routes of a command whose keys are at these positions. A session's write needs two copies, or nobody
+   * could tell whether it has run. Where it can't have them, it leaves a note instead, so that the key stays writable.
+   */
+  private routesFor({ stamp }: Client, command: Command, argv: Argv, positions: number | readonly number[]): Routes {
+    const { majorityKeys, sessionRoutes } = this.cluster;
+    const routes = majorityKeys.routesFor(argv, positions);
+    if (stamp === null || !stamp.isCovered || !command.write || routes.writeMin() > 1 || breaks.decidesAlone)
+      return routes;
+    return stamp.note === 'made' && this.anyLacksSecondCopy(argv, [positions].flat()) ? routes : sessionRoutes;
+  }
+
+  private anyLacksSecondCopy(argv: Argv, positions: readonly number[]): boolean {
+    const { keys } = this.runner;
+    return positions.some((i) => this.cluster.routes.of(keys.partitionOf(argv.slot(i, keys.groups))).lacksSecondCopy);
+  }
+
+  /** Suspends a write that can't get a second copy, and returns true, if only its session asks for one. */
+  private waitForNote(client: Client, argv: Argv): boolean {
+    if (this.current.routes !== this.cluster.sessionRoutes) return false;
+    this.runner.sessions.leaveNote(client, argv);
+    return true;
+  }
+
   /** Routes a command whose only key is argument `i`. */
   private enterOne(client: Client, command: Command, argv: Argv, i: number, hasQuorumRead: boolean): Outcome {
     const slot = argv.slot(i, this.runner.keys.groups);
     const partition = this.runner.keys.partitionOf(slot);
-    this.current.routes = this.cluster.majorityKeys.routesFor(argv, i);
+    this.current.routes = this.routesFor(client, command, argv, i);
     const route = this.current.routes.of(partition);
     this.current.route = route;
     this.current.slot = slot;
@@ -295,6 +320,7 @@ export class Router {
     facts |= this.keyFacts(client, slot, route, command.anyReplica && !isOwnRoute(route));
     if (!route.isHome && command.isTakenAnywhere(argv)) facts |= placement.TAKEN_ANYWHERE;
     const where = placementOf(facts);
+    if (route.lacksSecondCopy && where !== placement.FORWARD && this.waitForNote(client, argv)) return 'wait';
     const mayLackHomes = route.homesIfTooFew !== null && where !== placement.FORWARD;
     if (mayLackHomes && this.refuseBelowMinimum(client, command, route)) return 'refuse';
     if (runsAsCoordinator(where)) {
@@ -446,7 +472,7 @@ export class Router {
     hasQuorumRead: boolean,
   ): Outcome {
     const { keys } = this.runner;
-    this.current.routes = this.cluster.majorityKeys.routesFor(argv, positions);
+    this.current.routes = this.routesFor(client, command, argv, positions);
     // Once it is optimized, `map` returns another kind of array, and V8 would compile all users of these lists again.
     const slots: number[] = [];
     const routes: Route[] = [];
@@ -479,6 +505,8 @@ export class Router {
     // A replica's copies of keys with different coordinators need not be those of one moment.
     if (!hasOneCoordinator) facts &= ~placement.REPLICA;
     let where = placementOf(facts);
+    if (where !== placement.FORWARD && routes.some((route) => route.lacksSecondCopy) && this.waitForNote(client, argv))
+      return 'wait';
     if (where !== placement.FORWARD && routes.some((route) => this.refuseBelowMinimum(client, command, route)))
       return 'refuse';
     const writesHere = command.write && (runsAsCoordinator(where) || where === placement.ACQUIRE);

@@ -10,6 +10,7 @@ import type { Fences } from '../../cluster/replication/fences.ts';
 import {
   BEGUN,
   CLOSED,
+  EMPTY_HANDED,
   FINAL,
   READ,
   REMEMBER_MS,
@@ -20,15 +21,15 @@ import {
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
-import { recordedStamp, Session, type Stamp } from '../../session/stamp.ts';
+import { ALL_KEYS, EVERYTHING, NO_KEYS, recordedStamp, Session, type Stamp } from '../../session/stamp.ts';
 import type { Outcome, Runner, SessionGate, Standing, Ticket } from '../execution/runner.ts';
 import { Notes } from './notes.ts';
-import { ALL_KEYS, NO_KEYS, type Placement } from './placement.ts';
+import type { Placement } from './placement.ts';
 import { Renewal } from './renewal.ts';
 import { WithheldErrors } from './withheld-errors.ts';
 
 export const NOT_OFFERED = new ReplyError(
-  'NOSESSION this node has no majority, or there is neither a key group nor write-min-nodes 2',
+  'NOSESSION this node has no majority, or the writes of its cluster have no second copy',
 );
 /** The id of the record of a session's end, which is above every mark. */
 const LAST_MARK = 2 ** 52;
@@ -97,7 +98,7 @@ export class Homes implements SessionGate {
     const { coverage } = this;
     this.close(client);
     if (coverage === NO_KEYS) throw NOT_OFFERED;
-    client.session = new Session(this.tag, ++this.opened, this.runner.clock.monotonic(), coverage === ALL_KEYS);
+    client.session = new Session(this.tag, ++this.opened, this.runner.clock.monotonic(), coverage);
     this.clients.set(this.opened, client);
     return client.session;
   }
@@ -150,8 +151,7 @@ export class Homes implements SessionGate {
 
   standingOf(session: Session): Standing {
     if (this.isFenced(session)) return 'void';
-    const { coverage } = this.placement;
-    if (coverage === NO_KEYS || (session.coversOrdinary && coverage !== ALL_KEYS)) return 'void';
+    if (this.placement.coverage < session.coverage) return 'void';
     return this.renewal?.standingOf(session) ?? 'valid';
   }
 
@@ -176,7 +176,8 @@ export class Homes implements SessionGate {
     if (home !== null && stamp.isPutBack)
       this.records.replyCache.record(home.tag, home.serial, stamp.mark, READ, UNSURE);
     if (home !== null) this.classify(stamp, home, command, argv);
-    if (!stamp.isCovered) return 'run';
+    // A transaction without keys has no record. But its messages may have been published again since a fence.
+    if (!stamp.isCovered && !(command.publishes && home!.coverage === EVERYTHING)) return 'run';
     const standing = home === null ? 'valid' : this.standingOf(home);
     if (standing === 'pending') {
       if (this.waiting.push(runner.suspend(client, argv, 'session')) === 1) runner.timers.endOfTick(() => this.sweep());
@@ -184,14 +185,25 @@ export class Homes implements SessionGate {
     }
     if (standing === 'void') return command.mayReplicate ? this.turnAway(client, argv, home!) : 'run';
     // A script that flushes is rehearsed first.
-    if (stamp.note === 'made' || (stamp.note === 'none' && !client.progress?.isRehearsed)) return 'run';
+    const needsNote = stamp.note === 'needed' || (stamp.note === 'none' && client.progress?.isRehearsed);
+    if (!stamp.isCovered || !needsNote) return 'run';
+    this.leaveNote(client, argv);
+    return 'wait';
+  }
+
+  leaveNote(client: Client, argv: Argv): void {
+    const { runner } = this;
+    const stamp = client.stamp!;
     const ticket = runner.suspend(client, argv, 'session');
     void this.notes!.leave(stamp).then((isMade) => {
       if (!isMade) return runner.failWaiting(ticket, SESSION_OVER);
       stamp.note = 'made';
       runner.retry(ticket);
     });
-    return 'wait';
+  }
+
+  onEmptyHanded({ tag, serial, mark, home }: Stamp): void {
+    if (home!.coverage === EVERYTHING) this.records.replyCache.record(tag, serial, mark, EMPTY_HANDED, UNSURE);
   }
 
   private classify(stamp: Stamp, home: Session, command: Command, argv: Argv): void {
@@ -200,9 +212,10 @@ export class Homes implements SessionGate {
     const isLogged = group !== null && this.cluster!.groups.at(group.slot) !== null;
     const hasKeys =
       command.keyed && !command.local && (command.onlyKey > 0 || !!table.keyPositions(command.spec, argv)?.length);
-    const isRecorded = isLogged || (hasKeys && home.coversOrdinary);
+    const isRecorded = isLogged || (hasKeys && home.coverage >= ALL_KEYS);
+    const isRepublished = command.name === 'publish' || command.name === 'republish';
     stamp.isCovered = isRecorded || isMixed;
-    if (!command.mayReplicate || isLogged) return;
+    if (!command.mayReplicate || isLogged || (isRepublished && home.coverage === EVERYTHING)) return;
     home.lastOrdinary = Math.max(home.lastOrdinary, stamp.mark);
     if (!isRecorded) home.lastUncovered = Math.max(home.lastUncovered, stamp.mark);
   }
@@ -211,7 +224,7 @@ export class Homes implements SessionGate {
   private turnAway(client: Client, argv: Argv, session: Session): Outcome {
     const { runner } = this;
     const waiter = client.onBehalfOf;
-    if (waiter !== null && waiter.suspension.blockId !== 0) runner.blocking.dismiss(waiter);
+    if (waiter !== null && waiter.suspension.blockId !== 0) runner.blocking.dismiss(waiter, () => this.dismiss(waiter));
     if (client.origin !== 'connection') return runner.refuseNow(client, SESSION_OVER);
     runner.suspend(client, argv, 'session');
     session.count--;

@@ -1,7 +1,8 @@
 /**
  * A script or transaction may publish a message or flush a database without writing a key. No replica then learns of it,
  * so it would count as not run, and would have its effect twice. Such a command first leaves a *note* with a majority of
- * the members. A command with a note and without a recorded reply is in doubt.
+ * the members. So does a write that is about to be committed with one copy, because its other replicas are down. A
+ * command with a note and without a recorded reply is in doubt.
  */
 import { TELL_BEGUN } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';

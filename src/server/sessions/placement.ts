@@ -4,12 +4,10 @@
  */
 import { hash32 } from '../../base/hash.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { ALL_KEYS, EVERYTHING, GROUP_KEYS, NO_KEYS } from '../../session/stamp.ts';
 import type { Runner } from '../execution/runner.ts';
 
 type RunnerView = Pick<Runner, 'server' | 'keys' | 'clock'>;
-
-/** Whose writes leave records: none, those to the keys of groups, or those to all keys. `DYNAMO PROBE` has this number. */
-export const [NO_KEYS, GROUP_KEYS, ALL_KEYS] = [0, 1, 2];
 
 export class Placement {
   private seen = { signature: -1, since: 0 };
@@ -29,9 +27,10 @@ export class Placement {
 
   get coverage(): number {
     const { cluster } = this;
-    if (this.isAlone) return ALL_KEYS;
+    if (this.isAlone) return EVERYTHING;
     if (cluster!.ring.layout === null) return NO_KEYS;
-    if (cluster!.routes.writeMin() > 1 && this.ring.isReplicated) return ALL_KEYS;
+    if (this.ring.isReplicated && !cluster!.hasOlderMember) return EVERYTHING;
+    if (this.ring.isReplicated && cluster!.routes.writeMin() > 1) return ALL_KEYS;
     return cluster!.groups.all.length > 0 ? GROUP_KEYS : NO_KEYS;
   }
 

@@ -2,12 +2,14 @@
 import { RetryableError } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Verdict } from '../../services/context.ts';
-import { markOf } from '../../session/stamp.ts';
+import { KEEP_MS } from '../../services/pubsub/kept-messages.ts';
+import { EVERYTHING, markOf } from '../../session/stamp.ts';
 import type { Runner } from '../execution/runner.ts';
+import type { Completion } from '../forwarding/completion.ts';
 import { FENCE_MS } from '../forwarding/member-calls.ts';
 import type { SessionName } from './tokens.ts';
 import { unitsOf } from './units.ts';
-import { type Evidence, placesOf, verdictsOf } from './verdicts.ts';
+import { type Evidence, incompleteWrites, placesOf, verdictsOf } from './verdicts.ts';
 import type { Question, Report, Witness } from './witness.ts';
 
 const NO_MAJORITY = new RetryableError('TRYAGAIN this node can not fence the session at the moment; ask another node');
@@ -21,12 +23,20 @@ export class Resolver {
   private readonly runner: Runner;
   private readonly cluster: Cluster | null;
   private readonly witness: Witness;
+  private readonly completion: Completion | null;
   private readonly ownTag: number;
 
-  constructor(runner: Runner, cluster: Cluster | null, witness: Witness, ownTag: number) {
+  constructor(
+    runner: Runner,
+    cluster: Cluster | null,
+    witness: Witness,
+    completion: Completion | null,
+    ownTag: number,
+  ) {
     this.runner = runner;
     this.cluster = cluster;
     this.witness = witness;
+    this.completion = completion;
     this.ownTag = ownTag;
   }
 
@@ -36,14 +46,17 @@ export class Resolver {
    */
   async resolve(name: SessionName, first: number, sentAt: number, requests: readonly Buffer[]): Promise<Verdict[]> {
     const { cluster, runner } = this;
-    const { tag, serial, home, coversOrdinary } = name;
+    const { tag, serial, home, coverage } = name;
     const units = unitsOf(runner.table, requests);
     const question = { tag, serial, from: markOf(first), sentAt };
     const members = cluster?.ring.members ?? [runner.server.nodeId];
     const owners = [...(cluster?.ring.owners ?? members)];
     const [nodes, groups] = [new Map<string, Report>(), new Map<string, Report>()];
+    const isRecent = runner.clock.monotonic() - sentAt < KEEP_MS;
     const evidence: Evidence = {
-      ...{ first, sentAt, home, coversOrdinary, members, owners, nodes, groups },
+      ...{ first, sentAt, home, coverage, members, owners, nodes, groups },
+      completed: new Set(),
+      mayRepublish: coverage === EVERYTHING && owners.length > 1 && isRecent && !cluster!.hasOlderMember,
       groupNames: cluster?.groups.all.map(({ name }) => name) ?? [],
       isAlone: owners.length === 1 && tag === this.ownTag,
       groupOf: (key) => cluster?.groups.at(runner.keys.groups.slotOf(key))?.name ?? '',
@@ -75,8 +88,10 @@ export class Resolver {
       const verdicts = verdictsOf(units, evidence);
       if (!verdicts.includes('DOUBT') && !verdicts.includes('SKIPPED')) return verdicts;
       await this.until(() => unanswered.size < size || ![...unanswered].some(isAwaited), FENCE_MS);
-      if (unanswered.size === size) return verdicts;
+      if (unanswered.size === size) break;
     }
+    const completed = await this.completion?.complete({ lost: home, tag, serial }, incompleteWrites(evidence));
+    return verdictsOf(units, { ...evidence, completed: completed ?? evidence.completed });
   }
 
   /** Asks each node that is the group's coordinator in turn. Resolves with true when one of them has reported. */

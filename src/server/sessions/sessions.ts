@@ -4,9 +4,13 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import { Fences } from '../../cluster/replication/fences.ts';
 import { ReplyCache } from '../../cluster/replication/reply-cache.ts';
 import type { SessionService, Verdict } from '../../services/context.ts';
+import { KEEP_MS } from '../../services/pubsub/kept-messages.ts';
 import type { Client } from '../../session/client.ts';
+import { EVERYTHING, sessionName } from '../../session/stamp.ts';
 import type { Runner } from '../execution/runner.ts';
+import type { Fencing } from '../forwarding/fencing.ts';
 import { Homes, type Records } from './homes.ts';
+import { publishLostMessages } from './lost-messages.ts';
 import { Placement } from './placement.ts';
 import { Resolver } from './resolver.ts';
 import { readToken, tokenOf } from './tokens.ts';
@@ -16,6 +20,7 @@ const NEEDS_SESSION = new ReplyError('ERR send DYNAMO SESSION on this connection
 const OWN_SESSION = new ReplyError('ERR a session can not be resolved on its own connection');
 /** The factor by which the client's clock may run slower than this node's. */
 const DRIFT = 1.01;
+const COUNTED_AS = { AGAIN: 'again', REPUBLISH: 'again', SKIPPED: 'skipped', DOUBT: 'doubt' } as const;
 
 export class Sessions implements SessionService {
   readonly homes: Homes;
@@ -30,7 +35,13 @@ export class Sessions implements SessionService {
    * @param maxBytes the memory for each kind of record on a node without peers. A cluster has the records already.
    * @param dismiss see `Homes`
    */
-  constructor(runner: Runner, cluster: Cluster | null, maxBytes: number, dismiss: (client: Client) => void) {
+  constructor(
+    runner: Runner,
+    routing: { cluster: Cluster; fencing: Fencing } | null,
+    maxBytes: number,
+    dismiss: (client: Client) => void,
+  ) {
+    const cluster = routing?.cluster ?? null;
     const monotonic = () => runner.clock.monotonic();
     this.runner = runner;
     this.cluster = cluster;
@@ -41,7 +52,7 @@ export class Sessions implements SessionService {
     this.placement = new Placement(runner, cluster);
     this.homes = new Homes(runner, cluster, this.records, this.placement, dismiss);
     const witness = new Witness(runner, cluster, this.records, this.placement, this.homes);
-    this.resolver = new Resolver(runner, cluster, witness, this.homes.tag);
+    this.resolver = new Resolver(runner, cluster, witness, routing?.fencing.completion ?? null, this.homes.tag);
   }
 
   get coverage(): number {
@@ -61,8 +72,8 @@ export class Sessions implements SessionService {
   open(client: Client): string {
     const { server, store } = this.runner;
     this.placement.observe();
-    const { tag, serial, coversOrdinary } = this.homes.open(client);
-    return tokenOf({ home: server.nodeId, tag, serial, coversOrdinary }, client.user!.name, store.tokens);
+    const { tag, serial, coverage } = this.homes.open(client);
+    return tokenOf({ home: server.nodeId, tag, serial, coverage }, client.user!.name, store.tokens);
   }
 
   resolve(
@@ -77,11 +88,24 @@ export class Sessions implements SessionService {
     const name = readToken(token, client.user!.name, this.runner.store.tokens);
     if (name.tag === session.tag && name.serial === session.serial) throw OWN_SESSION;
     // The client has measured the age after it had the token of its present session.
-    return this.resolver.resolve(name, first, session.openedAt - DRIFT * ageMs, requests).then((verdicts) => {
-      for (const verdict of verdicts)
-        this.verdicts[typeof verdict === 'string' ? (verdict.toLowerCase() as Lowercase<typeof verdict>) : 'reply']++;
+    const sentAt = session.openedAt - DRIFT * ageMs;
+    return this.resolver.resolve(name, first, sentAt, requests).then((recorded) => {
+      const isKnown = name.coverage === EVERYTHING && this.runner.clock.monotonic() - sentAt < KEEP_MS;
+      const resolved = {
+        session: isKnown ? sessionName(name.tag, name.serial) : null,
+        first,
+        requests,
+        verdicts: recorded,
+      };
+      const verdicts = publishLostMessages(this.runner, client, resolved);
+      for (const verdict of verdicts) this.verdicts[typeof verdict === 'string' ? COUNTED_AS[verdict] : 'reply']++;
       return verdicts;
     });
+  }
+
+  nameOf(client: Client, token: string): string {
+    const { tag, serial } = readToken(token, client.user!.name, this.runner.store.tokens);
+    return sessionName(tag, serial);
   }
 
   cron(): void {

@@ -2,6 +2,7 @@
 import { timingSafeEqual } from 'node:crypto';
 import { ReplyError } from '../../base/errors.ts';
 import type { TokenMint } from '../../causality/token.ts';
+import { GROUP_KEYS } from '../../session/stamp.ts';
 
 const BAD_TOKEN = new ReplyError('NOSESSION the token is damaged, or belongs to another user or cluster');
 
@@ -9,18 +10,18 @@ export interface SessionName {
   readonly home: string;
   readonly tag: number;
   readonly serial: number;
-  readonly coversOrdinary: boolean;
+  readonly coverage: number;
 }
 
-export function tokenOf({ home, tag, serial, coversOrdinary }: SessionName, user: string, mint: TokenMint): string {
-  const text = [home, tag, serial, Number(coversOrdinary)].join('.');
+export function tokenOf({ home, tag, serial, coverage }: SessionName, user: string, mint: TokenMint): string {
+  const text = [home, tag, serial, coverage - GROUP_KEYS].join('.');
   return `${text}.${mint.signSession(`${text} ${user}`)}`;
 }
 
 /** Throws unless this cluster has issued the token to this user. */
 export function readToken(token: string, user: string, mint: TokenMint): SessionName {
   const [home, tag, serial, covers] = token.split('.', 4);
-  const name = { home, tag: Number(tag), serial: Number(serial), coversOrdinary: covers === '1' };
+  const name = { home, tag: Number(tag), serial: Number(serial), coverage: Number(covers) + GROUP_KEYS };
   const [given, right] = [token, tokenOf(name, user, mint)].map((text) => Buffer.from(text, 'latin1'));
   if (given.length !== right.length || !timingSafeEqual(given, right)) throw BAD_TOKEN;
   return name;

@@ -6,11 +6,12 @@ import { RequestParser } from '../../resp/parser.ts';
 /**
  * What a request may have done. A later value includes the earlier ones.
  * - `none`: it has changed nothing but its connection.
+ * - `messages`: it may have published messages, which its request spells out.
  * - `keys`: it may have written its keys.
- * - `more`: it may have had an effect that only a node without other members records, as `PUBLISH` has.
+ * - `more`: it may have had an effect that only a node without other members records, as `FLUSHDB` has.
  * - `unknown`: it may have had an effect that nothing records, as `CONFIG SET` has.
  */
-const EFFECTS = ['none', 'keys', 'more', 'unknown'] as const;
+const EFFECTS = ['none', 'messages', 'keys', 'more', 'unknown'] as const;
 export type Effect = (typeof EFFECTS)[number];
 
 /** One command, or a whole transaction. Its outcome is recorded under the number of its last request. */
@@ -41,6 +42,7 @@ const isRead = ({ spec, write, fullName }: Command) =>
 function effectOf(command: Command | null, keys: readonly string[]): Effect {
   if (command === null) return 'unknown';
   if (HARMLESS.has(command.fullName) || isRead(command)) return 'none';
+  if (command.fullName === 'publish') return 'messages';
   // The commands of search run further commands, which have no stamp.
   if ((!command.mayReplicate && !command.becomes) || command.group === 'search') return 'unknown';
   return keys.length > 0 && !command.local ? 'keys' : 'more';
@@ -55,14 +57,17 @@ function usesAnyKey(command: Command | null, keys: readonly string[]): boolean {
 }
 
 /** Returns the command and the keys of a request. The command is null if the bytes are not exactly one known command. */
-function parse(table: CommandTable, request: Buffer): { command: Command | null; keys: string[] } {
+export function parse(
+  table: CommandTable,
+  request: Buffer,
+): { command: Command | null; argv: Argv | null; keys: string[] } {
   const sent = new Argv();
   const isWhole = new RequestParser().next(sent, request, 0, request.length) === request.length && sent.argc > 0;
   const argv = isWhole ? table.fromClient(sent) : null;
   const command = argv && table.resolve(argv);
-  if (command === null) return { command, keys: [] };
+  if (command === null) return { command, argv, keys: [] };
   const hasArity = command.arity > 0 ? argv!.argc === command.arity : argv!.argc >= -command.arity;
-  return { command, keys: hasArity ? table.keysOf(command, argv!) : [] };
+  return { command, argv, keys: hasArity ? table.keysOf(command, argv!) : [] };
 }
 
 export function unitsOf(table: CommandTable, requests: readonly Buffer[]): Unit[] {
@@ -92,7 +97,10 @@ export function unitsOf(table: CommandTable, requests: readonly Buffer[]): Unit[
     if (name === 'multi') transaction = unit;
     else if (name === 'exec' || name === 'discard' || name === 'reset') transaction = null;
   }
-  for (const unit of units) if (unit.effect === 'keys' && unit.keys.length === 0) unit.effect = 'more';
+  for (const unit of units) {
+    if (unit.effect === 'messages' && unit.keys.length > 0) unit.effect = 'keys';
+    else if (unit.effect === 'keys' && unit.keys.length === 0) unit.effect = 'more';
+  }
   return units;
 }
 

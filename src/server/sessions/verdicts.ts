@@ -4,11 +4,22 @@
  * Invariant: a request that may write gets `AGAIN` or `SKIPPED` only if every node that could know of its write has
  * reported, has forgotten nothing since the request was sent, and accepts no write of the session any more.
  */
+import { pushAt } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
-import { CLOSED, FINAL, READ, type Recorded, TAKEN } from '../../cluster/replication/reply-cache.ts';
+import {
+  CLOSED,
+  EMPTY_HANDED,
+  FINAL,
+  provenReply,
+  READ,
+  type Recorded,
+  SPREAD,
+  TAKEN,
+} from '../../cluster/replication/reply-cache.ts';
 import { splitDeadline } from '../../commands/collections/undelivered-pops.ts';
 import type { Verdict } from '../../services/context.ts';
-import { markOf } from '../../session/stamp.ts';
+import { ALL_KEYS, markOf } from '../../session/stamp.ts';
+import { splitReads } from '../forwarding/backup-reply.ts';
 import type { Unit } from './units.ts';
 import type { Report } from './witness.ts';
 
@@ -23,7 +34,11 @@ export interface Evidence {
   readonly first: number;
   readonly sentAt: number;
   readonly home: string;
-  readonly coversOrdinary: boolean;
+  readonly coverage: number;
+  /** True if every node would notice that a message of these requests is published again. */
+  readonly mayRepublish: boolean;
+  /** The marks of the writes that their takers have completed (`server/forwarding/completion`). */
+  readonly completed: ReadonlySet<number>;
   /** True if the home has no other members, and still runs the process that has opened the session. */
   readonly isAlone: boolean;
   readonly members: readonly string[];
@@ -40,7 +55,9 @@ export interface Evidence {
 
 /** Returns a verdict for each request. */
 export function verdictsOf(units: readonly Unit[], evidence: Evidence): Verdict[] {
-  const records = [...evidence.nodes.values(), ...evidence.groups.values()].flatMap((report) => report.records);
+  const records = [...evidence.nodes.values(), ...evidence.groups.values()]
+    .flatMap((report) => report.records)
+    .flatMap((record) => unpacked(record, evidence));
   const byMark = Map.groupBy(records, ({ id }) => id);
   const closed = records.find(({ kind, reply }) => kind === CLOSED && reply.length > 0);
   const begun = closed === undefined ? Number.POSITIVE_INFINITY : Number(closed.reply.latin1Slice());
@@ -70,6 +87,8 @@ function outcomeOf(unit: Unit, at: (position: number, offset?: number) => Record
   // If the home has refused the `MULTI`, the commands behind it have run one by one.
   for (let i = unit.first; i < unit.last; i++) if (effectsAt(i).length > 0) return 'DOUBT';
   const own = effectsAt(unit.last);
+  if (own.some(({ kind }) => kind === EMPTY_HANDED)) return 'AGAIN';
+  if (own.length === 0 && unit.effect === 'messages' && evidence.mayRepublish) return 'REPUBLISH';
   if (own.length === 0) return unit.effect === 'none' || wouldShow(unit, evidence.sentAt, evidence) ? 'AGAIN' : 'DOUBT';
   const reply = replyOf(unit, own, evidence);
   if (reply === null || !unit.isBlocking) return reply ?? 'DOUBT';
@@ -92,7 +111,35 @@ function replyOf({ keys }: Unit, records: readonly Recorded[], evidence: Evidenc
   // The home may have dropped its own copy, and have committed a competing write with the replicas that lack this one.
   const taken = known.filter(({ kind }) => kind === TAKEN);
   const isEnough = taken.length > 1 && keys.every((key) => taken.length >= evidence.minimumOf(key));
-  return isEnough || (taken.length > 0 && breaks.trustsOneReplica) ? taken[0].reply : null;
+  const isComplete = taken.length > 0 && (evidence.completed.has(taken[0].id) || breaks.trustsOneReplica);
+  return isEnough || isComplete ? taken[0].reply : null;
+}
+
+/** Returns a record with the reply that it proves, and the records of the reads that have travelled in it. */
+function unpacked(record: Recorded, { completed }: Evidence): Recorded[] {
+  if (record.kind > FINAL) return [record];
+  const [reads, reply] = splitReads(provenReply(record.reply, completed.has(record.id)));
+  return [
+    { ...record, reply },
+    ...reads.map(({ mark, reply }): Recorded => ({ id: mark, kind: READ, at: record.at, reply })),
+  ];
+}
+
+/** Returns, by the id of each taker, the marks of the writes whose reply counts only once they are completed. */
+export function incompleteWrites({ nodes }: Evidence): Map<string, number[]> {
+  const known = [...nodes].flatMap(([node, { records }]) =>
+    records.filter(({ kind, reply }) => kind <= FINAL && reply.length > 0).map((record) => ({ node, ...record })),
+  );
+  const incomplete = new Map<string, number[]>();
+  for (const [mark, copies] of Map.groupBy(
+    known.sort((a, b) => a.id - b.id),
+    ({ id }) => id,
+  )) {
+    const isShort = copies.length === 1 || copies[0].reply[0] === SPREAD;
+    if (isShort && copies.every(({ kind }) => kind === TAKEN))
+      for (const { node } of copies) pushAt(incomplete, node, mark);
+  }
+  return incomplete;
 }
 
 /** Returns true if the reports would have a record of any effect that the unit has had since this time. */
@@ -106,12 +153,12 @@ function wouldShow(unit: Unit, since: number, evidence: Evidence): boolean {
   const isStable =
     reports.every(({ signature }) => signature === reports[0].signature) &&
     reports.some(({ stableSince }) => stableSince <= since);
-  if (effect === 'unknown' || (effect === 'more' && !isAlone) || !isStable || !owners.includes(home)) return false;
+  if (effect === 'unknown' || (effect !== 'keys' && !isAlone) || !isStable || !owners.includes(home)) return false;
   if (mayHaveNote && 2 * members.filter((id) => isComplete(nodes.get(id))).length <= members.length) return false;
   const showsOrdinary = () =>
     owners.length === 1
       ? isAlone && isComplete(nodes.get(home))
-      : evidence.coversOrdinary && owners.every((id) => id === home || isComplete(nodes.get(id)));
+      : evidence.coverage >= ALL_KEYS && owners.every((id) => id === home || isComplete(nodes.get(id)));
   return [...placesOf(unit, evidence)].every((group) =>
     group === '' ? showsOrdinary() : isComplete(groups.get(group)),
   );

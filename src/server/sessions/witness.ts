@@ -5,8 +5,18 @@
 import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { ASK_OUTCOMES } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { BEGUN, FINAL, READ, type Recorded, type RecordKind, UNSURE } from '../../cluster/replication/reply-cache.ts';
+import {
+  BEGUN,
+  FINAL,
+  READ,
+  type Recorded,
+  type RecordKind,
+  UNDONE,
+  UNSURE,
+  USED_KEY,
+} from '../../cluster/replication/reply-cache.ts';
 import type { Runner } from '../execution/runner.ts';
+import { recordedReply } from '../forwarding/backup-reply.ts';
 import { FENCE_MS, MemberCalls } from '../forwarding/member-calls.ts';
 import type { Homes, Records } from './homes.ts';
 import type { Placement } from './placement.ts';
@@ -90,7 +100,7 @@ export class Witness {
   private async ofOrdinaryKeys({ tag, serial, from, sentAt }: Question) {
     const { cluster, runner } = this;
     const { replyCache } = this.records;
-    const find = () => replyCache.find(tag, serial, from, sentAt);
+    const find = () => toReport(replyCache.find(tag, serial, from, sentAt));
     let records = find();
     const mayHaveWrites = tag === this.homes.tag || records.some(({ kind }) => kind === BEGUN);
     const batch = mayHaveWrites ? cluster?.replicator.latestQuorumBatch : null;
@@ -116,11 +126,23 @@ export class Witness {
         id: receipt.sequence,
         kind: isRider ? READ : FINAL,
         at: seenAt,
-        reply: Buffer.from(receipt.reply ?? '', 'latin1'),
+        reply: recordedReply(Buffer.from(receipt.reply ?? '', 'latin1'), receipt.published, this.cluster!),
       }),
     );
     return { completeSince: table.completeSince, records };
   }
+}
+
+/** Leaves out the records that only this node reads, and the beginning of each write that was undone without a trace. */
+function toReport(records: readonly Recorded[]): Recorded[] {
+  const reported: Recorded[] = [];
+  for (const record of records) {
+    if (record.kind === UNDONE) {
+      const begun = reported.findLastIndex(({ id, kind }) => id === record.id && kind === BEGUN);
+      if (begun >= 0) reported.splice(begun, 1);
+    } else if (record.kind !== USED_KEY) reported.push(record);
+  }
+  return reported;
 }
 
 /** Clocks differ, so a report travels with ages in place of times. */

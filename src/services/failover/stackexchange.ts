@@ -28,7 +28,7 @@ export function usesMastersInTurn(config: Config, client: Client): boolean {
 
 /** Returns true if the program has subscribed to anything over this connection. */
 export function hasOwnSubscriptions({ subscriptions }: Client): boolean {
-  return subscriptions?.names.some((names) => [...names].some((name) => !name.endsWith(LIBRARY_CHANNEL))) ?? false;
+  return subscriptions?.names.some((names) => names.keys().some((name) => !name.endsWith(LIBRARY_CHANNEL))) ?? false;
 }
 
 export function isMultiplexerId(text: string): boolean {

@@ -16,6 +16,7 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import type { MessageHandlers } from '../../cluster/events/message-handlers.ts';
 import { OutputGate } from '../../session/output-gate.ts';
 import { type MessageOrder, publisherName, THIS_NODE } from './message-order.ts';
+import type { MessageRelay } from './message-relay.ts';
 
 /** The longest time for which a reply waits for the delivery of its messages, in ms. */
 export const DELIVERY_MS = 250;
@@ -26,6 +27,8 @@ interface Request {
   readonly at: number;
   readonly connections: Set<number>;
   readonly gate: OutputGate;
+  /** The number of this node's last kept message before the request, once that has been sent. */
+  upTo: number;
 }
 
 /** The requests to one node. They end with the link that carries them, which is null for this node. */
@@ -41,6 +44,7 @@ interface Destination {
 export interface DeliveryAcksDeps {
   messages: Pick<MessageHandlers, 'on'>;
   order: Pick<MessageOrder, 'inTurn'>;
+  relay: Pick<MessageRelay, 'own' | 'onCopied' | 'whenCaughtUp'>;
   /** Returns the time in ms on the listening clock, which does not count this node's own stalls. */
   now: () => number;
   /** Holds the unsent output of the connection with this id. */
@@ -72,7 +76,7 @@ export class DeliveryAcks {
     const to = this.destinationOf(peer);
     if (to.isOverdue) return;
     if (to.unsent === null) {
-      to.unsent = { id: ++this.lastId, at: this.deps.now(), connections: new Set(), gate: new OutputGate() };
+      to.unsent = { id: ++this.lastId, at: this.deps.now(), connections: new Set(), gate: new OutputGate(), upTo: 0 };
       this.hasUnsent = true;
       this.deps.wake();
     }
@@ -99,6 +103,7 @@ export class DeliveryAcks {
     for (const to of this.destinations.values()) {
       if (to.unsent === null) continue;
       const { id, connections } = to.unsent;
+      to.unsent.upTo = this.deps.relay.own.latest;
       to.unacked.set(id, to.unsent);
       to.unsent = null;
       if (to.link === null) this.whenDelivered(THIS_NODE, [...connections], () => this.onAck(null, id));
@@ -118,7 +123,9 @@ export class DeliveryAcks {
     const id = r.u53();
     const connections: number[] = [];
     while (!r.done) connections.push(r.varint());
-    this.whenDelivered(peer.id, connections, () => this.send(link, DELIVERED, id));
+    this.deps.relay.whenCaughtUp(peer, () =>
+      this.whenDelivered(peer.id, connections, () => this.send(link, DELIVERED, id)),
+    );
   }
 
   private whenDelivered(node: string, connections: readonly number[], then: () => void): void {
@@ -132,7 +139,9 @@ export class DeliveryAcks {
   private onAck(peer: Peer | null, id: number): void {
     const to = this.destinations.get(peer);
     if (to === undefined) return;
-    to.unacked.get(id)?.gate.open();
+    const request = to.unacked.get(id);
+    request?.gate.open();
+    if (request !== undefined && peer?.isOlder === false) this.deps.relay.onCopied(request.upTo);
     to.unacked.delete(id);
     if (to.unacked.size === 0) to.isOverdue = false;
   }

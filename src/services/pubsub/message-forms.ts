@@ -2,6 +2,7 @@
 import { type ByteReader, type ByteWriter, copyOf } from '../../base/bytes.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
+import type { MessageName } from './repeats.ts';
 
 /** A message of up to this many bytes is copied from a shared writer, which is cheaper than a writer of its own. */
 const SHORT_BYTES = 2048;
@@ -35,9 +36,27 @@ export class Message {
   }
 }
 
-/** Returns the push that names the next message. It has the form of RESP3 for all clients. */
-export function idPush(node: string, number: number): Buffer {
-  return new Message(['id', `${node.slice(0, 8)}-${number}`]).for({ resp: 3 });
+/** Returns a push for the package's own client. It has the form of RESP3 for all clients. */
+export function push(...words: string[]): Buffer {
+  return new Message(words).for({ resp: 3 });
+}
+
+/** Returns the beginning of a node's id, by which a client knows that node. */
+export const shortId = (node: string) => node.slice(0, 8);
+
+/** Returns the push that names the next message. `name` is undefined if that is not kept, and null if it has no name. */
+export function idPush({
+  origin,
+  number,
+  name,
+}: {
+  origin: string;
+  number: number;
+  name: MessageName | null | undefined;
+}): Buffer {
+  const id = `${shortId(origin)}-${number}`;
+  if (name === undefined) return push('id', id);
+  return push('id', id, name === null ? '' : `${name.session} ${name.mark} ${name.index} ${Number(name.isCopy)}`);
 }
 
 export function writeMessage(w: ByteWriter, kind: number, channel: string, message: string): void {

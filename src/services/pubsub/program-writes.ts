@@ -16,7 +16,7 @@ import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 /** The part of `Channels` through which the writes are reported. */
 interface ChannelsView {
   audience(kind: Kind, channel: string): number;
-  publish(kind: Kind, channel: string, message: string): void;
+  notify(kind: Kind, channel: string, message: string): void;
 }
 
 export interface ProgramWritesDeps {
@@ -51,7 +51,7 @@ export class ProgramWrites {
   };
 
   private publish(): void {
-    this.channels.publish(SHARD, PROGRAM_WRITES, [...this.hashes].join(' '));
+    this.channels.notify(SHARD, PROGRAM_WRITES, [...this.hashes].join(' '));
     this.hashes.clear();
     this.updateListening();
     this.deps.wake();

@@ -1,19 +1,21 @@
 /**
  * Cluster-wide pub/sub: tracks the subscriptions on this node and on other nodes, and routes messages to them.
  *
- * Every node knows how many subscribers each other node has for each channel and pattern. So a message is sent once to
- * every node with subscribers, and `PUBLISH` knows their number. Its reply waits for the delivery (`delivery-acks.ts`).
- * A message is sent only after the publisher's earlier writes are committed, so a subscriber can read a write that it
- * is notified of.
+ * A message of `PUBLISH` goes to all nodes of the site, which keep it for a while (`message-relay.ts`). Other messages,
+ * and all messages for other sites, go only to the nodes with subscribers. Every node knows how many subscribers each
+ * other node has for each channel and pattern, so `PUBLISH` knows their number. Its reply waits for the delivery
+ * (`delivery-acks.ts`). A message is sent only after the publisher's earlier writes are committed, so a subscriber can
+ * read a write that it is notified of.
  *
  * A subscription begins at once at its own node. Its confirmation waits until the other nodes know of it.
  *
  * All messages of a connection are sent from the node that it is connected to, wherever its commands have run
  * (`server/forwarding/sender.ts`), so they arrive in order. Messages of commands that wrote the same key are ordered at
- * the receiving node (`message-order.ts`). As in Redis, a message is delivered at most once and is not stored.
+ * the receiving node (`message-order.ts`).
  *
  * A message's *id* is the node that has published it, and its number there. A subscriber that moves to another node
- * listens at both for a moment, and recognizes the second copy of a message by that id (`CLIENT CAPA message-ids`).
+ * listens at both for a moment, and recognizes the second copy of a message by that id (`CLIENT CAPA message-ids`). One
+ * that has lost its node gets what it has missed (`resumption.ts`).
  */
 
 import { ByteReader, ByteWriter, writeList } from '../../base/bytes.ts';
@@ -30,6 +32,7 @@ import type { Client } from '../../session/client.ts';
 import type { ConnectionMemory } from '../../session/connection-memory.ts';
 import { OutputGate } from '../../session/output-gate.ts';
 import { isTooSlow } from '../../session/output-limit.ts';
+import { EVERYTHING, type Stamp } from '../../session/stamp.ts';
 import {
   CHANNEL,
   KINDS,
@@ -42,15 +45,30 @@ import {
 import { WINDOW_BYTES } from '../../sites/feed-sender.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { Announcer } from './announcer.ts';
-import { DeliveryAcks } from './delivery-acks.ts';
+import { DELIVERY_MS, DeliveryAcks } from './delivery-acks.ts';
+import { KeptMessages } from './kept-messages.ts';
 import { idPush, Message, writeMessage } from './message-forms.ts';
 import { MessageOrder, publisherName, THIS_NODE } from './message-order.ts';
+import { MessageRelay, type Relayed } from './message-relay.ts';
 import { ProgramWrites, type ProgramWritesDeps } from './program-writes.ts';
 import { type Counts, RemoteSubscribers } from './remote-subscribers.ts';
+import { type MessageName, Repeats, readName, writeName } from './repeats.ts';
+import { Resumption } from './resumption.ts';
+import { SESSION_COPY_MS, SecondCopies } from './second-copies.ts';
 
 type ClusterView = Pick<
   Cluster,
-  'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'self' | 'leases' | 'startupGate' | 'sleep'
+  | 'messages'
+  | 'status'
+  | 'peers'
+  | 'rpc'
+  | 'ring'
+  | 'self'
+  | 'leases'
+  | 'startupGate'
+  | 'sleep'
+  | 'hasOlderMember'
+  | 'otherSites'
 >;
 
 /**
@@ -86,7 +104,7 @@ const SILENT_MS = 300_000;
 const MESSAGE_WEIGHT_BYTES = 128;
 
 /** The memory that a subscription takes beside its name, in bytes. */
-const SUBSCRIPTION_BYTES = 130;
+const SUBSCRIPTION_BYTES = 150;
 const bytesOf = (name: string) => SUBSCRIPTION_BYTES + name.length;
 
 /** The subscribers of one name. Most names have a single subscriber, for which a set would triple the memory. */
@@ -95,6 +113,28 @@ const countOf = (all?: Subscribers) => (all instanceof Set ? all.size : Number(a
 const eachOf = (all?: Subscribers): Iterable<Client> => (all instanceof Set ? all : all === undefined ? [] : [all]);
 
 const wordFor = (kind: Kind) => (kind === SHARD ? 'smessage' : 'message');
+
+/** Who publishes a message. */
+export interface Source {
+  /** The id of the connection at this node. */
+  readonly connection: number;
+  /** The stamp of the command, if its connection has a session. */
+  readonly stamp: Stamp | null;
+  /** The name under which the message was first published, if it is published again. */
+  readonly name?: MessageName | undefined;
+  /** True if the connection has got its own copies already (`copiesFor`). */
+  readonly skipsOwn?: boolean;
+}
+const THE_SERVER: Source = { connection: NO_CONNECTION, stamp: null };
+
+/** A message or marker on its way to this node's subscribers. */
+interface Arrival extends Omit<Relayed, 'name'> {
+  /** Undefined for a message that is not kept. */
+  readonly name: MessageName | null | undefined;
+}
+
+/** The beginnings of the channels whose messages are not kept: keyspace events, and the invalidations of caches. */
+const [EVENTS, INVALIDATIONS] = ['__key', '__redis__:invalidate'];
 
 export interface ChannelsDeps extends ProgramWritesDeps {
   cluster: ClusterView | null;
@@ -114,9 +154,14 @@ export interface ChannelsDeps extends ProgramWritesDeps {
 }
 
 export class Channels {
+  readonly resumption: Resumption;
   /** This and the next field are null on a node without peers. */
   readonly announcer: Announcer | null;
-  readonly deliveryAcks: DeliveryAcks | null;
+  private readonly deliveryAcks: DeliveryAcks | null;
+  /** The waits of connections without a session, and of those with one. */
+  private readonly secondCopies: readonly SecondCopies[];
+  private readonly relay: MessageRelay;
+  private readonly repeats: Repeats;
   /** The number of this node's clients that have a subscription. */
   clientCount = 0;
   /** The number of the latest message that this node has published. */
@@ -145,15 +190,25 @@ export class Channels {
     this.remote = new RemoteSubscribers((kind, name) => this.localSubscribers[kind].has(name), deps.memory);
     this.programWrites = new ProgramWrites(this, deps);
     this.announcer = cluster && new Announcer(cluster, this.order, () => this.commandTime);
+    const kept = new KeptMessages(deps.memory.budget);
+    const repeats = (this.repeats = new Repeats(deps.memory.budget));
+    const relay = (this.relay = new MessageRelay({
+      ...{ cluster, kept, repeats, self: deps.nodeId, firstNumber: this.lastNumber },
+      monotonic: deps.monotonic,
+      wake: deps.wake,
+      hasSubscribers: () => this.clientCount > 0,
+      deliver: (message, at) => this.receive(CHANNEL, message, NO_CONNECTION, at),
+      onGap: () => this.resumption.onGap(),
+      onCopied: (number) => {
+        for (const waits of this.secondCopies) waits.onCopied(number);
+      },
+    }));
+    this.resumption = new Resumption({ kept, relay, isOffered: () => !cluster?.hasOlderMember, give: deps.give });
+    const now = () => cluster!.peers.listeningTime(deps.monotonic());
+    const { hold, wake } = deps;
     this.deliveryAcks =
-      cluster &&
-      new DeliveryAcks({
-        messages: cluster.messages,
-        order: this.order,
-        now: () => cluster.peers.listeningTime(deps.monotonic()),
-        hold: deps.hold,
-        wake: deps.wake,
-      });
+      cluster && new DeliveryAcks({ messages: cluster.messages, order: this.order, relay, now, hold, wake });
+    this.secondCopies = [DELIVERY_MS, SESSION_COPY_MS].map((ms) => new SecondCopies(ms, hold, now));
     if (cluster !== null) this.listenTo(cluster);
     if (sites !== null) this.listenToSites(sites);
   }
@@ -177,7 +232,7 @@ export class Channels {
     client.subscriptions ??= new Subscriptions();
     const { names } = client.subscriptions;
     if (names[kind].has(name)) return null;
-    names[kind].add(name);
+    names[kind].set(name, this.deps.monotonic());
     this.deps.memory.add(client, bytesOf(name));
     if (client.isSentinel) {
       this.sentinelListeners.add(client);
@@ -199,6 +254,7 @@ export class Channels {
     if (subscriptions.isEmpty) {
       client.subscriptions = null;
       this.sentinelListeners.delete(client);
+      this.resumption.forget(client);
       this.clientCount--;
     }
     if (client.isSentinel) return;
@@ -224,7 +280,41 @@ export class Channels {
   /** Removes all subscriptions of a client, for example when it disconnects. */
   unsubscribeAll(client: Client): void {
     for (const kind of KINDS)
-      for (const name of client.subscriptions?.names[kind] ?? []) this.unsubscribe(client, kind, name);
+      for (const name of client.subscriptions?.names[kind].keys() ?? []) this.unsubscribe(client, kind, name);
+  }
+
+  /**
+   * Gives a subscriber the kept messages beyond its position at an earlier node.
+   * @param reply is called before the first of them, with false if the subscriber may have missed others
+   */
+  resume(client: Client, position: string, reply: (isComplete: boolean) => void): void {
+    const { messages, isComplete } = this.resumption.beyond(position);
+    if (client.subscriptions === null || client.isSentinel) {
+      reply(false);
+      return;
+    }
+    const { names } = client.subscriptions;
+    reply(isComplete && this.hearsOnlyKept(client.subscriptions));
+    // A message may also reach this node later, although it was published before the subscriber came here.
+    for (const ofKind of names) for (const name of ofKind.keys()) ofKind.set(name, Number.NEGATIVE_INFINITY);
+    for (const arrival of messages) {
+      const { channel, message } = arrival;
+      if (names[CHANNEL].has(channel)) this.give(client, CHANNEL, ['message', channel, message], arrival);
+      for (const pattern of names[PATTERN].keys())
+        if (globMatch(pattern, channel)) this.give(client, PATTERN, ['pmessage', pattern, channel, message], arrival);
+    }
+    this.resumption.follow(client);
+  }
+
+  /** Returns true if each message for these subscriptions is one that all nodes keep. */
+  private hearsOnlyKept({ names }: Subscriptions): boolean {
+    if (names[SHARD].size > 0 || names[CHANNEL].has(INVALIDATIONS) || this.cluster?.otherSites.mayExist) return false;
+    if (this.deps.config.get('notify-keyspace-events') === '') return true;
+    const mayBeEvents = (pattern: string) => {
+      const literal = /^[^*?[\\]*/.exec(pattern)![0];
+      return literal.startsWith(EVENTS) || EVENTS.startsWith(literal);
+    };
+    return !names[CHANNEL].keys().some((name) => name.startsWith(EVENTS)) && !names[PATTERN].keys().some(mayBeEvents);
   }
 
   // ------------------------------------------------------------------ publishing
@@ -244,27 +334,85 @@ export class Channels {
       if (peer.link !== null && !this.sitePeers.has(peer) && heardBy(counts, kind, channel) > 0) ids.add(peer.id);
   }
 
-  /** @param skipsOwn true if the publishing connection has got its copies already (`copiesFor`) */
-  publish(kind: Kind | Mark, channel: string, message: string, connection = NO_CONNECTION, skipsOwn = false): void {
+  /** Publishes a message or marker of a command. */
+  publish(kind: Kind | Mark, channel: string, message: string, source: Source): void {
+    if (kind === CHANNEL) this.broadcast(channel, message, source);
+    else this.notify(kind, channel, message, source);
+  }
+
+  private broadcast(channel: string, message: string, source: Source): void {
+    const { connection, stamp } = source;
+    const { relay, cluster } = this;
+    const session = stamp?.home ?? null;
+    const name =
+      source.name ??
+      (session && { session: session.name, mark: stamp!.mark, index: stamp!.published++, isCopy: false });
+    const isRepeat = name !== null && this.repeats.isRepeat(name);
+    const arrival = { origin: this.deps.nodeId, number: this.nextNumber(), connection, channel, message, name };
+    const hasPeers = cluster !== null && !cluster.ring.isSole(cluster.self);
+    if (hasPeers || this.resumption.isUsed) relay.append(arrival.number, connection, channel, message, name, isRepeat);
+    else relay.pass(arrival.number);
+    if (!isRepeat) this.receiveOwn(CHANNEL, arrival, source);
+    if (cluster === null) return;
+    if (cluster.hasOlderMember || this.sitePeers.size > 0) this.sendToSubscribers(CHANNEL, arrival);
+    if (!hasPeers || connection === NO_CONNECTION) return;
+    if (session === null && this.audience(CHANNEL, channel) === 0) return;
+    for (const peer of relay.peers()) {
+      // A session's client may move to another node, and its next message must not overtake this one anywhere.
+      const counts = this.remote.byPeer.get(peer);
+      const isAwaited = session !== null || (counts !== undefined && heardBy(counts, CHANNEL, channel) > 0);
+      this.deliveryAcks!.expect(peer, isAwaited ? connection : NO_CONNECTION);
+    }
+    if (session?.coverage === EVERYTHING) this.secondCopies[1].expect(connection, arrival.number);
+    else if (relay.peers().some(({ isHealthy }) => isHealthy)) this.secondCopies[0].expect(connection, arrival.number);
+  }
+
+  /** Publishes a marker, or a message that is not kept. */
+  notify(kind: Kind | Mark, channel: string, message: string, source = THE_SERVER): void {
     const isMarker = kind === BEGIN || kind === END;
-    const number = isMarker ? NO_NUMBER : ++this.lastNumber;
-    if (!isMarker || message.includes(this.cluster!.self))
-      this.receive(THIS_NODE, connection, kind, channel, message, number, skipsOwn);
+    const number = isMarker ? NO_NUMBER : this.nextNumber();
+    const arrival = {
+      origin: this.deps.nodeId,
+      number,
+      connection: source.connection,
+      channel,
+      message,
+      name: undefined,
+    };
+    if (!isMarker || message.includes(this.cluster!.self)) this.receiveOwn(kind, arrival, source);
+    this.sendToSubscribers(kind, arrival);
+  }
+
+  private nextNumber(): number {
+    return (this.lastNumber = Math.max(this.lastNumber, this.relay.own.latest) + 1);
+  }
+
+  private receiveOwn(kind: Kind | Mark, arrival: Arrival, { connection, skipsOwn }: Source): void {
+    this.receive(kind, arrival, skipsOwn ? connection : NO_CONNECTION);
+    const isAwaited = this.order.isHolding && kind < BEGIN && connection !== NO_CONNECTION;
+    if (isAwaited && this.order.holds(publisherName(THIS_NODE, connection)))
+      this.deliveryAcks!.expect(null, connection);
+  }
+
+  /** Sends a marker to the nodes that expect it, or a message to those with subscribers that do not get it in a batch. */
+  private sendToSubscribers(kind: Kind | Mark, { number, connection, channel, message, name }: Arrival): void {
+    const isMarker = kind === BEGIN || kind === END;
     const acks = isMarker || connection === NO_CONNECTION ? null : this.deliveryAcks;
-    if (this.order.isHolding && this.order.holds(publisherName(THIS_NODE, connection))) acks?.expect(null, connection);
     let w: ByteWriter | null = null;
     for (const [peer, counts] of this.remote.byPeer) {
       // An unresponsive peer that still has a link is sent the message too, and receives it when it resumes.
       if (peer.link === null || (isMarker ? !message.includes(peer.id) : heardBy(counts, kind, channel) === 0))
         continue;
       const isOtherSite = this.sitePeers.has(peer);
-      if (isOtherSite && WINDOW_BYTES.isExceededBy(peer.link.pending())) continue;
+      if (isOtherSite ? WINDOW_BYTES.isExceededBy(peer.link.pending()) : name !== undefined && !peer.isOlder) continue;
       if (w === null) {
+        if (name === undefined) this.relay.seal();
         w = this.w;
         w.reset();
         writeMessage(w, kind, channel, isMarker ? '' : message);
         w.varint(connection);
         w.varint(number);
+        if (name) writeName(w, name);
       }
       peer.link.send(PUBLISHED, w.buf, 0, w.pos);
       if (!isOtherSite) acks?.expect(peer, connection);
@@ -274,31 +422,32 @@ export class Channels {
 
   /** Publishes a message to the subscribers of this node only. */
   publishLocally(channel: string, message: string): void {
-    this.receive(THIS_NODE, NO_CONNECTION, CHANNEL, channel, message, NO_NUMBER);
+    const origin = this.deps.nodeId;
+    this.receive(CHANNEL, { origin, number: NO_NUMBER, connection: NO_CONNECTION, channel, message, name: undefined });
   }
 
   /**
    * Delivers a message or marker to this node's subscribers, in order.
-   * @param node the id of the node that the publisher is connected to, or `THIS_NODE`
+   * @param except the id of a connection that does not get the message
+   * @param at when the message was published, if it comes late
    */
-  private receive(
-    node: string,
-    connection: number,
-    kind: Kind | Mark,
-    channel: string,
-    message: string,
-    number: number,
-    skipsOwn = false,
-  ): void {
+  private receive(kind: Kind | Mark, arrival: Arrival, except = NO_CONNECTION, at = Number.POSITIVE_INFINITY): void {
     const { order } = this;
-    const except = skipsOwn ? connection : NO_CONNECTION;
-    if (kind === BEGIN) order.begin(publisherName(node, connection), channel, this.commandTime);
-    else if (kind === END) order.inTurn(publisherName(node, connection), 0, () => order.end(channel));
-    else if (!order.isHolding) this.deliver(kind, channel, message, except, node, number);
-    else
-      order.inTurn(publisherName(node, connection), channel.length + message.length, () =>
-        this.deliver(kind, channel, message, except, node, number),
-      );
+    if (kind !== BEGIN && kind !== END && !order.isHolding) {
+      this.deliver(kind, arrival, except, at);
+      return;
+    }
+    const { origin, connection, channel, message, name } = arrival;
+    const publisher = publisherName(origin === this.deps.nodeId ? THIS_NODE : origin, connection);
+    if (kind === BEGIN) order.begin(publisher, channel, this.commandTime);
+    else if (kind === END) order.inTurn(publisher, 0, () => order.end(channel));
+    else {
+      const release = name === undefined ? null : this.resumption.holdBelow(arrival);
+      order.inTurn(publisher, channel.length + message.length, () => {
+        release?.();
+        this.deliver(kind, arrival, except, at);
+      });
+    }
   }
 
   private get commandTime(): number {
@@ -309,6 +458,22 @@ export class Channels {
   sweep(): void {
     this.order.sweep(this.commandTime);
     this.deliveryAcks!.sweep();
+    for (const waits of this.secondCopies) waits.sweep();
+    this.relay.sweep(this.deps.monotonic());
+  }
+
+  /** Called at the end of each tick in a cluster, before the links are flushed. */
+  onTickOver(): void {
+    this.relay.seal();
+    for (const waits of this.secondCopies) waits.onTickOver();
+    this.deliveryAcks!.sendRequests();
+  }
+
+  cron(): void {
+    const now = this.deps.monotonic();
+    this.relay.expire(now);
+    this.repeats.sweep(now);
+    this.resumption.cron(now);
   }
 
   /** Returns the messages that a client's present subscriptions give it for one `PUBLISH`. */
@@ -317,19 +482,19 @@ export class Channels {
     if (names === undefined) return [];
     const copies = names[kind].has(channel) ? [new Message([wordFor(kind), channel, message])] : [];
     if (kind === CHANNEL)
-      for (const pattern of names[PATTERN])
+      for (const pattern of names[PATTERN].keys())
         if (globMatch(pattern, channel)) copies.push(new Message(['pmessage', pattern, channel, message]));
     return copies.map((copy) => copy.for(client));
   }
 
-  /** @param except the id of a connection that does not get the message */
-  private deliver(kind: Kind, channel: string, message: string, except: number, node: string, number: number): void {
+  private deliver(kind: Kind, arrival: Arrival, except: number, at: number): void {
+    const { channel, message } = arrival;
     const clients = this.localSubscribers[kind].get(channel);
-    if (clients !== undefined) this.give(clients, kind, [wordFor(kind), channel, message], except, node, number);
+    if (clients !== undefined) this.give(clients, kind, [wordFor(kind), channel, message], arrival, except, at);
     if (kind === SHARD) return;
     for (const [pattern, clients] of this.localSubscribers[PATTERN]) {
       if (globMatch(pattern, channel))
-        this.give(clients, PATTERN, ['pmessage', pattern, channel, message], except, node, number);
+        this.give(clients, PATTERN, ['pmessage', pattern, channel, message], arrival, except, at);
     }
   }
 
@@ -344,32 +509,42 @@ export class Channels {
       const { names } = client.subscriptions!;
       const text = textFor(client);
       if (names[CHANNEL].has(channel)) this.give(client, CHANNEL, ['message', channel, text]);
-      for (const pattern of names[PATTERN])
+      for (const pattern of names[PATTERN].keys())
         if (globMatch(pattern, channel)) this.give(client, PATTERN, ['pmessage', pattern, channel, text]);
     }
   }
 
+  /** @param words the message, whose second word is the name of the subscription */
   private give(
     clients: Subscribers,
     kind: Kind,
     words: string[],
+    arrival: Arrival | null = null,
     except = NO_CONNECTION,
-    node = THIS_NODE,
-    number = NO_NUMBER,
+    at = Number.POSITIVE_INFINITY,
   ): void {
     const message = new Message(words);
-    let id: Buffer | undefined;
-    const { close, config, give, log, nodeId, now } = this.deps;
+    let [id, keptId]: (Buffer | undefined)[] = [];
+    const { close, config, give, log, now } = this.deps;
     for (const client of eachOf(clients)) {
       if (client.id === except || (kind === SHARD && words[1] === PROGRAM_WRITES && !client.isTool)) continue;
+      if (
+        client.subscriptions === null ||
+        (at < Number.POSITIVE_INFINITY && at < client.subscriptions.names[kind].get(words[1])!)
+      )
+        continue;
       if (isTooSlow(client, config, now())) {
         const bytes = client.unsentBytes;
         log.warn({ client: client.id, bytes }, 'closing a subscriber that reached client-output-buffer-limit');
         close(client);
         continue;
       }
-      if (client.wantsMessageIds && number !== NO_NUMBER)
-        give(client, (id ??= idPush(node === THIS_NODE ? nodeId : node, number)));
+      if (client.wantsMessageIds && arrival !== null && arrival.number !== NO_NUMBER)
+        give(
+          client,
+          client.wantsResume ? (keptId ??= idPush(arrival)) : (id ??= idPush({ ...arrival, name: undefined })),
+        );
+      if (client.wantsResume) this.resumption.onGiven(client);
       give(client, message.for(client));
     }
   }
@@ -461,12 +636,15 @@ export class Channels {
     const channel = r.str();
     const message = r.str();
     const connection = r.varint();
-    this.receive(peer.id, connection, kind, channel, message, r.varint());
+    const number = r.varint();
+    // Only a message from another site has a name here.
+    if (!r.done && this.repeats.isRepeat(readName(r)!)) return;
+    this.receive(kind, { origin: peer.id, number, connection, channel, message, name: undefined });
   }
 
   /** Publishes a message that a command of a local connection produced while it ran on another node. */
-  publishFrom({ kind, channel, message }: Published, connection?: number): void {
-    if (kind <= END) this.publish(kind as Kind | Mark, channel, message, connection);
+  publishFrom({ kind, channel, message }: Published, source: Source): void {
+    if (kind <= END) this.publish(kind as Kind | Mark, channel, message, source);
   }
 
   /** Sends a name's subscriber count to all nodes at the end of the tick, together with the other changed counts. */
@@ -502,6 +680,7 @@ export class Channels {
 
   /** Sends all subscriber counts, even if there are none, to a peer that has a new link or is reachable again. */
   onPeerBack(peer: Peer): void {
+    if (!this.sitePeers.has(peer)) this.relay.onPeerBack(peer);
     const names = this.localSubscribers.map((map) => [...map.keys()]);
     void this.sendCounts(peer, names, true);
   }

@@ -29,6 +29,8 @@ export class Program {
   readonly messages: string[] = [];
   /** How often the front was told that the circuit has closed. */
   closes = 0;
+  /** How often the front was told that messages may have been missed. */
+  gaps = 0;
   /** Called if the circuit closes for a reason. */
   onError = (error: Error): void => {
     throw error;
@@ -39,7 +41,9 @@ export class Program {
     const reader = new RespReader();
     const onReplies = (bytes: Buffer) => {
       for (const reply of reader.read(bytes.toString('latin1'))) {
-        if (reply instanceof Push) this.messages.push(String(reply.items[2]));
+        const items = reply instanceof Push ? reply.items : Array.isArray(reply) ? reply : [];
+        if (reply instanceof Push || items[0] === 'message' || items[0] === 'pmessage')
+          this.messages.push(String(items.at(-1)));
         else this.waiting.shift()!(reply instanceof ErrorReply ? reply.message.split(' ')[0] : reply);
       }
     };
@@ -47,7 +51,13 @@ export class Program {
       this.closes++;
       if (error !== null) this.onError(error);
     };
-    this.circuit = new Circuit(backend, party, ports, { onReplies, onClose }, { ...OPTIONS, ...options });
+    this.circuit = new Circuit(
+      backend,
+      party,
+      ports,
+      { onReplies, onClose, onGap: () => this.gaps++ },
+      { ...OPTIONS, ...options },
+    );
   }
 
   /** Sends a pipeline, whose words are separated by spaces. An error becomes its code. */

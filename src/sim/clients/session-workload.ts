@@ -17,6 +17,21 @@ const THINK_MS = 120;
 const INCR = "return(redis.call('INCR',KEYS[1]))";
 const PUBLISH = "redis.call('GET',KEYS[1]);redis.call('PUBLISH','news',ARGV[1]);return(1)";
 
+const WRITE_AND_PUBLISH = "redis.call('PUBLISH','news',ARGV[1]);return(redis.call('INCR',KEYS[1]))";
+const KINDS = [
+  'single',
+  'script',
+  'reads',
+  'multi',
+  'shared',
+  'shared',
+  'push',
+  'publish',
+  'message',
+  'messages',
+  'news',
+];
+
 const isDoubt = (reply: Resp) => reply === 'INDOUBT';
 const isError = (reply: Resp) => typeof reply === 'string' && /^[A-Z]{3,}$/.test(reply) && reply !== 'QUEUED';
 
@@ -27,8 +42,11 @@ export interface SimProcess extends Process {
 export class SessionWorkload {
   readonly processes: SimProcess[];
   /** The errors that programs have got, each with the prefix of its key, and the items that no program has got. */
-  readonly errors: { prefix: string; code: string }[] = [];
+  readonly errors: { prefix: string; code: string; isOvertaken: boolean }[] = [];
   readonly lostItems: string[] = [];
+  /** The acknowledged messages that a subscriber has missed without a notice, or has heard behind a later one. */
+  readonly lostMessages: string[] = [];
+  readonly lateMessages: string[] = [];
   /** For each key of one request, the reply to its increment. */
   private readonly singles = new Map<string, Resp>();
   private readonly pairs: [string, string][] = [];
@@ -36,8 +54,9 @@ export class SessionWorkload {
   private readonly shared = new Map<string, Resp[]>();
   private readonly pushes = new Map<string, Resp>();
   private readonly popped: string[] = [];
-  private readonly publishes = new Map<string, Resp>();
-  private readonly listeners: Program[] = [];
+  /** For each message, its publisher and the reply. A publisher sends its messages in the order of their numbers. */
+  private readonly publishes = new Map<string, { by: Program; reply: Resp }>();
+  readonly listeners: Program[] = [];
   private readonly order = verdict('told replies fit one order');
   private readonly loops: Promise<void>[] = [];
   private isOver = false;
@@ -55,11 +74,11 @@ export class SessionWorkload {
     });
   }
 
-  start(): void {
+  async start(): Promise<void> {
+    for (const process of this.processes) this.listeners.push(new Program(process));
+    const subscriptions = [['HELLO 3', 'SUBSCRIBE news'], ['SUBSCRIBE news'], ['PSUBSCRIBE n*']];
+    await Promise.all(this.listeners.map((listener, i) => listener.send(...subscriptions[i % subscriptions.length])));
     for (const process of this.processes) {
-      const listener = new Program(process);
-      void listener.send('HELLO 3', 'SUBSCRIBE news');
-      this.listeners.push(listener);
       const [writer, worker] = [new Program(process), new Program(process)];
       // Two loops share one connection, so their requests overlap as in a busy program.
       for (let i = 0; i < 2; i++) this.loop(process, (prefix) => this.write(writer, prefix));
@@ -86,8 +105,13 @@ export class SessionWorkload {
     const replies = await program.send(...lines);
     // The other loop's script may follow a last read whose reply is on the wire, and the read then has no record.
     const isOvertaken = lines.at(-1)!.startsWith('GET') && replies.at(-1) === 'ABORTED';
-    for (const reply of isOvertaken ? replies.slice(0, -1) : replies)
-      if (isError(reply)) this.errors.push({ prefix, code: String(reply) });
+    for (const [i, reply] of (isOvertaken ? replies.slice(0, -1) : replies).entries())
+      if (isError(reply))
+        this.errors.push({
+          prefix,
+          code: String(reply),
+          isOvertaken: lines[i].startsWith('GET') && reply === 'ABORTED',
+        });
     return replies;
   }
 
@@ -100,12 +124,22 @@ export class SessionWorkload {
     const { singles } = this;
     const [key, other] = [0, 1].map(() => `${prefix}${++this.lastName}`);
     const send = (...lines: string[]) => this.send(program, prefix, ...lines);
-    const kind = this.random.pick(['single', 'script', 'reads', 'multi', 'shared', 'shared', 'push', 'publish']);
+    const published = (reply: Resp, ...texts: string[]) => {
+      for (const text of texts) this.publishes.set(text, { by: program, reply });
+    };
+    const kind = this.random.pick(KINDS);
     if (kind === 'single') singles.set(key, (await send(`INCR ${key}`))[0]);
     else if (kind === 'script') singles.set(key, (await send(`EVAL ${INCR} 1 ${key}`))[0]);
     else if (kind === 'push') this.pushes.set(key, (await send(`RPUSH ${prefix}list ${key}`))[0]);
-    else if (kind === 'publish') this.publishes.set(key, (await program.send(`EVAL ${PUBLISH} 1 ${key} ${key}`))[0]);
-    else if (kind === 'shared') {
+    else if (kind === 'publish') published((await program.send(`EVAL ${PUBLISH} 1 ${key} ${key}`))[0], key);
+    else if (kind === 'message') published((await send(`PUBLISH news ${key}`))[0], key);
+    else if (kind === 'messages')
+      published((await send('MULTI', `PUBLISH news ${key}`, `PUBLISH news ${other}`, 'EXEC'))[3], key, other);
+    else if (kind === 'news') {
+      const [reply] = await send(`EVAL ${WRITE_AND_PUBLISH} 1 ${key} ${key}`);
+      singles.set(key, reply);
+      published(reply, key);
+    } else if (kind === 'shared') {
       const [reply] = await send(`INCR ${prefix}shared`);
       this.shared.set(prefix, [...(this.shared.get(prefix) ?? []), reply]);
     } else if (kind === 'reads') {
@@ -126,17 +160,18 @@ export class SessionWorkload {
     else this.expect('BLPOP', reply, null);
   }
 
-  /** Reads the final values. The cluster must be whole, and its replicas must agree. */
-  async judge(): Promise<Verdict[]> {
+  /**
+   * Reads the final values. The cluster must be whole, and its replicas must agree.
+   * @param mayMerge true if two sides of a partition may have written, and so have given out the same number or item
+   */
+  async judge(mayMerge: boolean): Promise<Verdict[]> {
     const reader = new Program(this.processes[0]);
     const read = async (line: string) => {
       const [reply] = await reader.send(line);
       if (isError(reply)) throw new Error(`${line} has failed with ${reply} in a whole cluster`);
       return reply;
     };
-    const [once, items, messages] = ['each write runs once', 'each item is there once', 'no message comes twice'].map(
-      verdict,
-    );
+    const [once, items] = ['each write runs once', 'each item is there once'].map(verdict);
     const values = new Map<string, number>();
     for (const key of this.keys) if (!key.endsWith('list')) values.set(key, Number(await read(`GET ${key}`)));
     for (const [key, reply] of this.singles) {
@@ -165,13 +200,27 @@ export class SessionWorkload {
       if (isError(reply) && !isDoubt(reply) && found.includes(item))
         items.problems.push(`${item} is there after ${reply}`);
     }
-    for (const { messages: heard } of this.listeners) {
+    return mayMerge ? [once, this.judgeMessages()] : [once, this.order, items, this.judgeMessages()];
+  }
+
+  private judgeMessages(): Verdict {
+    const messages = verdict('no message comes twice');
+    for (const { messages: heard, gaps } of this.listeners) {
       messages.judged += heard.length;
-      const wasRefused = (text: string) => isError(this.publishes.get(text)!) && !isDoubt(this.publishes.get(text)!);
       for (const text of repeatsIn(heard)) messages.problems.push(`${text} was heard twice`);
-      for (const text of heard.filter(wasRefused)) messages.problems.push(`${text} was heard after its refusal`);
+      const latest = new Map<Program, number>();
+      for (const text of heard) {
+        const { by, reply } = this.publishes.get(text)!;
+        if (isError(reply) && !isDoubt(reply)) messages.problems.push(`${text} was heard after its refusal`);
+        if (isDoubt(reply)) continue;
+        if (Number(text.slice(2)) < (latest.get(by) ?? 0)) this.lateMessages.push(text);
+        latest.set(by, Number(text.slice(2)));
+      }
+      const all = new Set(heard);
+      for (const [text, { reply }] of gaps > 0 ? [] : this.publishes)
+        if (!isError(reply) && !all.has(text)) this.lostMessages.push(text);
     }
-    return [once, this.order, items, messages];
+    return messages;
   }
 
   get keys(): string[] {

@@ -2,7 +2,7 @@
  * A random run of programs on the real client core, with sessions. A seed draws the cluster, the kinds of keys, and one
  * of three kinds of trouble:
  *
- * - `single`: one node or connection fails at a time. A program that uses a group must not notice.
+ * - `single`: one node or connection fails at a time. No program or subscriber must notice.
  * - `aimed`: several faults meet in the ways that could make a verdict false.
  * - `nemesis`: the faults of all other random runs, among them changes of the members.
  */
@@ -18,7 +18,8 @@ import { SeededRandom } from '../world/random.ts';
 
 const EPISODES = 3;
 const NEMESIS_MS = 15_000;
-const NOTICE_MS = 600;
+/** A program may notice a fault only this many ms after its end, if its socket has died in silence. */
+const NOTICE_MS = 3500;
 const READY_MS = 90_000;
 const RUN_MS = 1_200_000;
 /** The limits on what a node remembers. */
@@ -30,6 +31,8 @@ export interface SessionPlan {
   readonly trouble: 'single' | 'aimed' | 'nemesis';
   readonly prefixes: readonly string[];
   readonly coordinators: string;
+  /** True for the server's defaults, under which each side of a partition writes. False for the durable profile. */
+  readonly isCache: boolean;
   readonly limits: Limits;
   /** The one fault of a run that is not left to the seed. */
   readonly only?: SessionFault;
@@ -43,7 +46,8 @@ export function drawSessionPlan(seed: number): SessionPlan {
   const coordinators = random.pick(['one', 'each']);
   const isTiny = trouble !== 'single' && random.next() < 0.3;
   const limits = Object.entries(drawLimits(random)).filter(([name]) => isTiny && OF_RECORDS.test(name));
-  return { seed, nodes, trouble, prefixes, coordinators, limits: Object.fromEntries(limits) };
+  const isCache = random.next() < 0.5;
+  return { seed, nodes, trouble, prefixes, coordinators, isCache, limits: Object.fromEntries(limits) };
 }
 
 export function runSessions(plan: SessionPlan, print?: (line: string) => void): Promise<Verdict[]> {
@@ -51,16 +55,18 @@ export function runSessions(plan: SessionPlan, print?: (line: string) => void): 
 }
 
 async function run(plan: SessionPlan, print?: (line: string) => void): Promise<Verdict[]> {
-  const { seed, nodes, trouble, prefixes, coordinators } = plan;
+  const { seed, nodes, trouble, prefixes, coordinators, isCache } = plan;
   const settings: string[][] = [];
   if (prefixes.includes(GROUP)) settings.push(['linearizable-keys', 'g', GROUP]);
   if (nodes > 1) settings.push(['cluster-coordinators', coordinators]);
-  if (nodes > 1 && prefixes.includes(ORDINARY)) settings.push(['write-min-nodes', '2'], ['read-min-nodes', '2']);
+  if (nodes > 1 && prefixes.includes(ORDINARY) && !isCache)
+    settings.push(['write-min-nodes', '2'], ['read-min-nodes', '2']);
   const cluster = new SimCluster({
     seed,
     nodes,
     partitions: 8,
-    appendfsync: 'always',
+    // Several faults together would lose acknowledged writes otherwise.
+    appendfsync: isCache && trouble === 'single' ? 'everysec' : 'always',
     settings,
     ...(print && { print }),
   });
@@ -75,7 +81,7 @@ async function run(plan: SessionPlan, print?: (line: string) => void): Promise<V
     await mustBeWhole();
     await cluster.time.sleep(1000);
     const workload = new SessionWorkload(cluster, seed, prefixes, 3);
-    workload.start();
+    await workload.start();
     await cluster.time.sleep(500);
     if (trouble === 'nemesis') {
       const options = { everyWriteSynced: true, mixed: random.next() < 0.5, siteFaults: null };
@@ -90,7 +96,6 @@ async function run(plan: SessionPlan, print?: (line: string) => void): Promise<V
         const fault = plan.only ?? (trouble === 'single' && nodes === 1 ? 'reset' : random.pick(kinds));
         cluster.trace.note(`fault: ${fault}`);
         await faults.strike(fault, random.pick(workload.processes));
-        // The nodes may notice a short fault only after its end, and the next one must not overlap with that.
         if (trouble === 'single') await cluster.time.sleep(NOTICE_MS);
         await mustBeWhole();
         await cluster.time.sleep(1500);
@@ -100,13 +105,21 @@ async function run(plan: SessionPlan, print?: (line: string) => void): Promise<V
     await mustBeWhole();
     const haveAgreed = async () => checkConvergence(await cluster.copies(workload.keys)).problems.length === 0;
     if (!(await until(cluster, haveAgreed, 2 * READY_MS, 1000))) alive.problems.push('the replicas do not agree');
-    verdicts.push(...(await workload.judge()));
+    // The last messages may be on their way to a subscriber that has moved.
+    await cluster.time.sleep(1000);
+    verdicts.push(...(await workload.judge(isCache && trouble !== 'single')));
     if (trouble !== 'single') return;
-    const isCovered = (prefix: string) => nodes === 1 || prefix === GROUP;
     unnoticed.judged++;
-    for (const { prefix, code } of workload.errors)
-      if (isCovered(prefix)) unnoticed.problems.push(`${code} for ${prefix}`);
-    for (const item of workload.lostItems) if (isCovered(item.slice(0, 2))) unnoticed.problems.push(`${item} is lost`);
+    unnoticed.problems.push(
+      // The reply of a read travels with the write behind it only if both have run at one node.
+      ...workload.errors
+        .filter(({ isOvertaken, prefix }) => !isOvertaken || prefix === GROUP || nodes === 1)
+        .map(({ prefix, code }) => `${code} for ${prefix}`),
+      ...workload.lostItems.map((item) => `${item} is lost`),
+      ...workload.lostMessages.map((text) => `the message ${text} is lost`),
+      ...workload.lateMessages.map((text) => `the message ${text} is out of order`),
+      ...workload.listeners.flatMap(({ gaps }) => (gaps > 0 ? ['a subscriber was told of a gap'] : [])),
+    );
   };
   await cluster.time
     .until(work(), RUN_MS)

@@ -14,7 +14,7 @@ import type { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { dropBelowFloor, eventAboveFloor } from '../../crdt/flush-floor.ts';
 import { joinInto } from '../../crdt/state/join.ts';
 import { copyEntry, KeyState } from '../../crdt/state/state.ts';
-import { STRETCHES, stretchOf } from '../../ring/slots.ts';
+import { SLOTS, STRETCHES, stretchOf } from '../../ring/slots.ts';
 import { type CompactRecord, recordEvent, recordForget, recordState, recordStateBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, canPack, HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
@@ -37,6 +37,8 @@ export class RemoteEvents {
    */
   private readonly remoteChangeAt = new Float64Array(STRETCHES);
   private readonly remoteChangeSlots = new Uint16Array(RECENT_REMOTE_CHANGES.usual);
+  /** The sequence number of each slot's latest change that did not follow from what this node had (`noteMerge`). */
+  private readonly mergeAt = new Float64Array(SLOTS);
   /** Called with the key's slot just before a write from another node changes a key. */
   onRemoteChange: ((slot: number) => void) | null = null;
   private readonly keys: WritableKeyspace;
@@ -66,6 +68,16 @@ export class RemoteEvents {
     for (; n > since && n > oldest; n--)
       if (this.remoteChangeSlots[n % RECENT_REMOTE_CHANGES.usual] === slot) return true;
     return RECENT_REMOTE_CHANGES.countIf(n > since);
+  }
+
+  /** Records that the latest remote change was a repair, or a write that was made on another state than this node's. */
+  noteMerge(slot: number): void {
+    this.mergeAt[slot] = this.remoteChangeCount;
+  }
+
+  /** Returns true if such a change has been made in `slot` after `since`, which is a value of `remoteChangeCount`. */
+  hadMerge(slot: number, since: number): boolean {
+    return this.mergeAt[slot] > since;
   }
 
   /**
@@ -212,6 +224,7 @@ export class RemoteEvents {
       if (event.to <= db.floor || seen?.has(event.actor, event.to)) continue;
       missed.hasNewerState = true;
       this.replay(db, key, event);
+      this.noteMerge(slot);
       recordEvent(keys.journal.w, db.index, key, event);
     }
     return true;
@@ -260,7 +273,10 @@ export class RemoteEvents {
     joinInto(s, state);
     if (breaks.joinsByTimestamp) keepLatest(s);
     const newerState = s.context.hash() !== before || (breaks.joinsLosses && s.checksum() !== sum);
-    if (newerState) this.noteRemoteChange(slot);
+    if (newerState) {
+      this.noteRemoteChange(slot);
+      this.noteMerge(slot);
+    }
     if (newerState || (s.rememberedRemovals?.size ?? 0) !== gone) {
       if (record === true) recordState(keys.journal.w, db.index, key, state);
       else if (record !== false) recordStateBytes(keys.journal.w, db.index, key, record, 0, record.length);
@@ -299,6 +315,7 @@ export class RemoteEvents {
     }
     keys.clock.observe(o.to);
     this.noteRemoteChange(o.slot);
+    this.noteMerge(o.slot);
     recordStateBytes(keys.journal.w, db.index, o.key, buf, start, end);
     if (known === null && canPack(o) && !keys.packed.slab.isFull) {
       keys.accounts.updateCounts(db, o);
@@ -320,6 +337,7 @@ export class RemoteEvents {
     dropBelowFloor(state, db.floor);
     const o = keys.ensureObject(db, key, slot);
     this.noteRemoteChange(slot);
+    this.noteMerge(slot);
     o.state = state.clone();
     o.olderContext = null;
     o.flags &= ~COUNTER;

@@ -222,5 +222,6 @@ function replayEvent(
     diverged = { key: place, before: differenceOf(o) };
   }
   keys.remoteEvents.replay(db, key, event);
+  if (diverged !== null) keys.remoteEvents.noteMerge(slot);
   return diverged;
 }

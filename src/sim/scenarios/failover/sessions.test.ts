@@ -32,6 +32,7 @@ for (const [bug, only, prefix, complaint] of BUGS)
         trouble: 'aimed',
         prefixes: [prefix],
         coordinators: 'one',
+        isCache: false,
         limits: {},
         only,
       } as const;

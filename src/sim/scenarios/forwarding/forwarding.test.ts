@@ -64,6 +64,8 @@ test('a reply leaves its node before what was written behind it leaves for anybo
   await s.play(async () => {
     const { machines, network } = s.cluster;
     const coordinator = machines.find((m) => s.parts(m).routes.of(0).coordinator === null)!;
+    // The routes of a new cluster still change, which makes a coordinator ask for keys again.
+    await s.cluster.time.sleep(1000);
     await s.until('it need not ask for keys first', () => s.parts(coordinator).readiness.isInSync(0));
     network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 5 } };
     const noted = network.onDelivered;

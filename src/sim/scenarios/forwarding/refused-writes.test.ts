@@ -74,7 +74,7 @@ longTest('writes that an isolated node refuses are counted, and reads are not', 
       assert.deepEqual([stat.rejected, stat.failed], [1, 0], name);
     }
     for (const commands of writesOf('balance:k')) await s.assertCounted(lone, commands, /TRYAGAIN/, 1);
-    await s.assertCounted(lone, [['FLUSHALL']], /TRYAGAIN/, 1);
+    await s.assertCounted(lone, [['FLUSHALL']], /^NOREPLICAS/, 1);
     for (const read of ['GET k', 'KEYS *', 'SCAN 0', 'RANDOMKEY', 'DBSIZE'])
       await s.assertCounted(lone, [read.split(' ')], /^NOREPLICAS/, 0);
     await s.assertCounted(lone, [['EVAL_RO', "return redis.call('GET', KEYS[1])", '1', 'k']], /^NOREPLICAS/, 0);

@@ -1,0 +1,128 @@
+/**
+ * Keeps the messages of the last seconds, for the peers and the subscribers that have missed them.
+ *
+ * Each message has an *origin*, which is the node of its publisher, and a number that rises there. An origin sends its
+ * messages in *batches*, each of which names the last number before it. A node takes them in order, so one number for
+ * each origin says what that node has. This class does no I/O and reads no clock.
+ */
+import type { Budget } from '../../base/budget.ts';
+import { tunable } from '../../base/tunable.ts';
+
+/** A message is kept for this many ms, unless the memory is full. */
+export const KEEP_MS = 20_000;
+export const MAX_KEPT_BYTES = tunable('kept-message-bytes', 16 * 1024 * 1024, 2048);
+/** The messages take at most this share of the memory for the state of connections. */
+const SHARE = 1 / 4;
+/** What a batch takes beside its text, in bytes. */
+const BATCH_BYTES = 150;
+
+export interface Batch {
+  readonly origin: string;
+  /** The batch has all of its origin's messages above `previous`, up to `last`. */
+  readonly previous: number;
+  readonly last: number;
+  /** When it was published, in monotonic ms. */
+  readonly at: number;
+  /** The frame, in latin1 (`message-relay.ts`). */
+  readonly text: string;
+  /** The numbers of the messages that this node has had before (`repeats.ts`), or null. */
+  readonly repeats: ReadonlySet<number> | null;
+}
+
+/** What this node has of one origin. */
+export interface Stream {
+  /** No further message up to this number will be taken. */
+  latest: number;
+  /** This node lacks a message with this number, and has all later ones. */
+  lost: number;
+  /**
+   * The same, but only among the messages that a peer may have relied on. It leaves out what an origin has published
+   * while it was cut off, and the numbers between two of its processes.
+   */
+  owed: number;
+}
+
+export class KeptMessages {
+  readonly streams = new Map<string, Stream>();
+  /** The size of all batches since the start, in bytes. */
+  addedBytes = 0;
+  /** The batches in the order of their arrival. The first `dropped` of them are gone. */
+  private batches: (Batch | null)[] = [];
+  private dropped = 0;
+  private bytes = 0;
+  private readonly budget: Budget;
+
+  constructor(budget: Budget) {
+    this.budget = budget;
+  }
+
+  get maxBytes(): number {
+    return Math.min(MAX_KEPT_BYTES.value, SHARE * this.budget.limitBytes());
+  }
+
+  /** Returns the stream of an origin. A new one begins behind the number `from`. */
+  streamOf(origin: string, from: number): Stream {
+    return this.streams.getOrInsertComputed(origin, () => ({ latest: from, lost: from, owed: 0 }));
+  }
+
+  /** Adds the next batch of its origin, whose frame is buf[start, end). */
+  add(batch: Omit<Batch, 'text'>, buf: Buffer, start: number, end: number): void {
+    const { origin, previous, last, at, repeats } = batch;
+    const { maxBytes } = this;
+    const bytes = BATCH_BYTES + end - start;
+    this.streams.get(origin)!.latest = last;
+    this.addedBytes += bytes;
+    if (bytes > maxBytes) {
+      this.lose(origin, last, true);
+      return;
+    }
+    while (MAX_KEPT_BYTES.countIf(this.bytes + bytes > maxBytes)) this.dropOldest(true);
+    this.batches.push({ origin, previous, last, at, text: buf.latin1Slice(start, end), repeats });
+    this.count(bytes);
+  }
+
+  /** Notes that this node lacks the message of an origin with this number. */
+  lose(origin: string, number: number, isOwed: boolean): void {
+    const stream = this.streams.get(origin);
+    if (stream === undefined) return;
+    stream.lost = Math.max(stream.lost, number);
+    if (isOwed) stream.owed = Math.max(stream.owed, number);
+  }
+
+  /** Drops the batches that are too old. `isShared` returns true if a second node has had the batch. */
+  expire(now: number, isShared: (batch: Batch) => boolean): void {
+    for (
+      let oldest = this.batches[this.dropped];
+      oldest && now - oldest.at > KEEP_MS;
+      oldest = this.batches[this.dropped]
+    )
+      this.dropOldest(isShared(oldest));
+  }
+
+  private dropOldest(isOwed: boolean): void {
+    const { origin, last, text } = this.batches[this.dropped]!;
+    this.batches[this.dropped++] = null;
+    if (2 * this.dropped > this.batches.length) [this.batches, this.dropped] = [this.batches.slice(this.dropped), 0];
+    this.count(-BATCH_BYTES - text.length);
+    this.lose(origin, last, isOwed);
+  }
+
+  private count(bytes: number): void {
+    this.bytes += bytes;
+    this.budget.add(bytes);
+  }
+
+  /** Returns the batches that have messages beyond the given number of their origin, in the order of their arrival. */
+  beyond(numbers: ReadonlyMap<string, number>): Batch[] {
+    const wanted = new Map([...numbers].filter(([origin, number]) => this.streams.get(origin)!.latest > number));
+    const found: Batch[] = [];
+    for (let i = this.batches.length - 1; i >= this.dropped && wanted.size > 0; i--) {
+      const batch = this.batches[i]!;
+      const number = wanted.get(batch.origin);
+      if (number === undefined) continue;
+      if (batch.last > number) found.push(batch);
+      if (batch.previous <= number) wanted.delete(batch.origin);
+    }
+    return found.reverse();
+  }
+}

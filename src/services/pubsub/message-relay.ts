@@ -1,0 +1,349 @@
+/**
+ * Sends this node's messages to all nodes of its site, and gets the messages that this node has missed from any peer that
+ * has them. `kept-messages.ts` explains origins and batches.
+ *
+ *     MESSAGES        a batch of the sender: u53 previous, u53 last, u8 1 if a message has a name, and its messages
+ *                     each is a varint with its number less `previous`, varint connection, channel, text, and its name
+ *     MESSAGES_HELD   for each origin its id, and the u53 number up to which the sender has its messages
+ *     ASK_MESSAGES    an origin, and the u53 number beyond which the sender wants its messages
+ *     OLD_MESSAGES    a part of the response: an origin, u53 `Stream.owed`, u32 age in ms, and a batch
+ *                     the last part has no age and no batch, but the u53 `Stream.latest`
+ *
+ * Invariant: a node takes each origin's batches in order, and skips one only if the peer that it asks has dropped it.
+ */
+import { ByteReader, ByteWriter, putU53 } from '../../base/bytes.ts';
+import type { Link } from '../../cluster/bus/link.ts';
+import { ASK_MESSAGES, MESSAGES, MESSAGES_HELD, OLD_MESSAGES } from '../../cluster/bus/messages.ts';
+import type { Peer } from '../../cluster/bus/peers.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Batch, KeptMessages, Stream } from './kept-messages.ts';
+import { type MessageName, type Repeats, readName, writeName } from './repeats.ts';
+
+/** A node tells its peers what it has at this interval in ms, if that has changed. It asks after twice that time. */
+const TELL_MS = 100;
+/** A request for messages is given up when its response has paused for this many ms. */
+const ASK_MS = 1000;
+/** A batch of this many bytes leaves within its tick, so that a peer delivers it while this node publishes the rest. */
+const FULL_BATCH_BYTES = 16 * 1024;
+const [LAST_AT, NAMED_AT, HEADER_BYTES] = [7, 14, 15];
+
+export interface Relayed {
+  readonly origin: string;
+  readonly number: number;
+  readonly connection: number;
+  readonly channel: string;
+  readonly message: string;
+  readonly name: MessageName | null;
+}
+
+/** Reads the messages of the batch in buf[start, end). */
+export function messagesOf(origin: string, buf: Buffer, start = 0, end = buf.length): Relayed[] {
+  const r = new ByteReader(buf, start, end);
+  const previous = r.u53();
+  const messages: Relayed[] = [];
+  for (r.pos = start + HEADER_BYTES; !r.done;)
+    messages.push({
+      origin,
+      number: previous + r.varint(),
+      connection: r.varint(),
+      channel: r.str(),
+      message: r.str(),
+      name: readName(r),
+    });
+  return messages;
+}
+
+export interface RelayDeps {
+  readonly cluster: Pick<Cluster, 'messages' | 'peers' | 'ring'> | null;
+  readonly self: string;
+  /** All numbers of this process are above this one. */
+  readonly firstNumber: number;
+  readonly kept: KeptMessages;
+  readonly repeats: Repeats;
+  monotonic(): number;
+  /** Schedules the server's end-of-tick work, which calls `seal`. */
+  wake(): void;
+  hasSubscribers(): boolean;
+  /** @param at when the message was published, if it comes late. Otherwise infinite. */
+  deliver(message: Relayed, at: number): void;
+  /** Called when this node skips messages that its subscribers may be owed. */
+  onGap(): void;
+  /** Called when a peer has this node's messages up to a number. */
+  onCopied(number: number): void;
+}
+
+/** What a peer has, as far as it has told on its present link. */
+interface Holdings {
+  readonly link: Link;
+  readonly numbers: Map<string, number>;
+  /** The callbacks of `whenCaughtUp`, each with the number of the peer's own messages that it waits for. */
+  readonly waiting: { number: number; then: () => void }[];
+}
+
+export class MessageRelay {
+  readonly own: Stream;
+  /** A second node has had this node's messages up to this number. */
+  private copiedUpTo = 0;
+  /** The open batch: its frame, when it was begun, its last number, and the numbers that this node has had before. */
+  private readonly w = new ByteWriter();
+  private open: { at: number; last: number; repeats: Set<number> | null } | null = null;
+  private readonly holdings = new Map<Peer, Holdings>();
+  /** The requests under way, by origin. */
+  private readonly asked = new Map<string, { link: Link; at: number }>();
+  /** For each origin of which a peer had more at the last round, what this node had then. */
+  private stalled = new Map<string, number>();
+  private linked = { epoch: -1, peers: [] as Peer[] };
+  private told = '';
+  private roundAt = 0;
+  private readonly deps: RelayDeps;
+
+  constructor(deps: RelayDeps) {
+    this.deps = deps;
+    this.own = deps.kept.streamOf(deps.self, deps.firstNumber);
+    const messages = deps.cluster?.messages;
+    messages?.onInPlace(MESSAGES, (peer, buf, start, end) => this.onMessages(peer, buf, start, end));
+    messages?.on(MESSAGES_HELD, (peer, r) => this.onHeld(peer, r));
+    messages?.on(ASK_MESSAGES, (_, r, link) => this.onAsked(link, r.str(), r.u53()));
+    messages?.on(OLD_MESSAGES, (_, r) => this.onOldMessages(r));
+  }
+
+  /** The linked peers that take batches. */
+  peers(): Peer[] {
+    const all = this.deps.cluster?.peers;
+    if (all !== undefined && all.epoch !== this.linked.epoch)
+      this.linked = {
+        epoch: all.epoch,
+        peers: [...all.byId.values()].filter(({ link, isOlder }) => link !== null && !isOlder),
+      };
+    return this.linked.peers;
+  }
+
+  // ------------------------------------------------------------------ this node's messages
+
+  /** Adds a message to the open batch. */
+  append(
+    number: number,
+    connection: number,
+    channel: string,
+    message: string,
+    name: MessageName | null,
+    isRepeat: boolean,
+  ): void {
+    const { w, own } = this;
+    if (this.open === null) {
+      this.open = { at: this.deps.monotonic(), last: number, repeats: null };
+      w.u53(own.latest);
+      w.u53(0);
+      w.u8(0);
+      this.deps.wake();
+    }
+    this.open.last = number;
+    if (isRepeat) (this.open.repeats ??= new Set()).add(number);
+    if (name !== null) w.buf[NAMED_AT] = 1;
+    w.varint(number - own.latest);
+    w.varint(connection);
+    w.str(channel);
+    w.str(message);
+    writeName(w, name);
+    if (w.pos < FULL_BATCH_BYTES) return;
+    this.seal();
+    this.deps.cluster?.peers.flush();
+  }
+
+  /** Notes a message that is not kept, because nobody could ask for it. */
+  pass(number: number): void {
+    this.seal();
+    this.own.latest = this.own.lost = number;
+  }
+
+  /** Closes the open batch, if there is one, and sends it. */
+  seal(): void {
+    const { w, open, own, deps } = this;
+    if (open === null) return;
+    this.open = null;
+    putU53(w.buf, LAST_AT, open.last);
+    for (const { link } of this.peers()) link?.send(MESSAGES, w.buf, 0, w.pos);
+    deps.kept.add({ origin: deps.self, previous: own.latest, ...open }, w.buf, 0, w.pos);
+    w.clear();
+  }
+
+  onCopied(number: number): void {
+    if (number > this.copiedUpTo) this.deps.onCopied((this.copiedUpTo = number));
+  }
+
+  // ------------------------------------------------------------------ the messages of other nodes
+
+  private holdingsOf(peer: Peer): Holdings {
+    if (this.holdings.get(peer)?.link !== peer.link) this.holdings.delete(peer);
+    return this.holdings.getOrInsertComputed(peer, () => ({ link: peer.link!, numbers: new Map(), waiting: [] }));
+  }
+
+  private onMessages(peer: Peer, buf: Buffer, start: number, end: number): void {
+    const r = new ByteReader(buf, start, end);
+    const [previous, last] = [r.u53(), r.u53()];
+    this.holdingsOf(peer).numbers.set(peer.id, last);
+    if (previous > this.deps.kept.streamOf(peer.id, previous).latest) this.ask(peer.id);
+    else this.take(peer.id, null, buf, start, end);
+  }
+
+  /** Delivers and keeps a batch, unless this node has it. @param ageMs null if the batch comes straight from its origin */
+  private take(origin: string, ageMs: number | null, buf: Buffer, start: number, end: number): void {
+    const { deps } = this;
+    const r = new ByteReader(buf, start, end);
+    const [previous, last, isNamed] = [r.u53(), r.u53(), r.u8() === 1];
+    if (last <= deps.kept.streams.get(origin)!.latest) return;
+    const at = deps.monotonic() - (ageMs ?? 0);
+    const messages = isNamed || deps.hasSubscribers() ? messagesOf(origin, buf, start, end) : [];
+    let repeats: Set<number> | null = null;
+    for (const message of messages)
+      if (message.name !== null && deps.repeats.isRepeat(message.name)) (repeats ??= new Set()).add(message.number);
+      else deps.deliver(message, ageMs === null ? Number.POSITIVE_INFINITY : at);
+    deps.kept.add({ origin, previous, last, at, repeats }, buf, start, end);
+  }
+
+  /** Calls back when this node has taken all batches that the peer has sent so far, unless their link ends first. */
+  whenCaughtUp(peer: Peer, then: () => void): void {
+    const { numbers, waiting } = this.holdingsOf(peer);
+    const number = numbers.get(peer.id) ?? 0;
+    if (number <= (this.deps.kept.streams.get(peer.id)?.latest ?? 0)) then();
+    else waiting.push({ number, then });
+  }
+
+  // ------------------------------------------------------------------ catching up
+
+  /** Tells a peer what this node has, because its link is new. */
+  onPeerBack(peer: Peer): void {
+    this.seal();
+    if (!peer.isOlder) this.tell([peer]);
+  }
+
+  private tell(peers: Iterable<Peer>): void {
+    const w = new ByteWriter();
+    for (const [origin, { latest }] of this.deps.kept.streams) {
+      w.str(origin);
+      w.u53(latest);
+    }
+    for (const { link } of peers) link?.send(MESSAGES_HELD, w.buf, 0, w.pos);
+    this.deps.wake();
+  }
+
+  private onHeld(peer: Peer, r: ByteReader): void {
+    const { self, kept, cluster } = this.deps;
+    const { numbers } = this.holdingsOf(peer);
+    while (!r.done) {
+      const [origin, number] = [r.str(), r.u53()];
+      if (origin === self) this.onOwnHeld(number);
+      else if (origin === peer.id || cluster!.ring.isMember(origin)) kept.streamOf(origin, number);
+      numbers.set(origin, number);
+    }
+  }
+
+  /** Notes how far a peer has this node's messages, which may be those of an earlier process. */
+  private onOwnHeld(number: number): void {
+    const { own, deps } = this;
+    this.seal();
+    if (number < deps.firstNumber || number > own.latest) deps.kept.lose(deps.self, number, true);
+    // After a restart with a clock that is behind, the numbers must still rise.
+    own.latest = Math.max(own.latest, number);
+    this.onCopied(number);
+  }
+
+  /**
+   * Asks for the messages of an origin that a peer has and this node lacks. The peer with the fewest comes first,
+   * because an origin that has restarted is ahead of all, and has none of its earlier messages.
+   */
+  private ask(origin: string): void {
+    const { kept, monotonic, wake } = this.deps;
+    const { latest } = kept.streams.get(origin)!;
+    const numberAt = ([, { numbers }]: [Peer, Holdings]) => numbers.get(origin) ?? 0;
+    const holders = [...this.holdings].filter((one) => one[0].link === one[1].link && one[0].state === 'alive');
+    const [holder] = holders.filter((one) => numberAt(one) > latest).sort((a, b) => numberAt(a) - numberAt(b));
+    if (holder === undefined || this.asked.has(origin)) return;
+    const { link } = holder[1];
+    const w = new ByteWriter();
+    w.str(origin);
+    w.u53(latest);
+    if (link.send(ASK_MESSAGES, w.buf, 0, w.pos)) this.asked.set(origin, { link, at: monotonic() });
+    wake();
+  }
+
+  private onAsked(link: Link, origin: string, number: number): void {
+    const { kept, monotonic, wake } = this.deps;
+    const now = monotonic();
+    this.expire(now);
+    const stream = kept.streams.get(origin);
+    if (stream === undefined) return;
+    const w = new ByteWriter();
+    const send = (batch: Batch | null) => {
+      w.reset();
+      w.str(origin);
+      w.u53(stream.owed);
+      if (batch === null) w.u53(stream.latest);
+      else {
+        w.u32(Math.floor(now - batch.at));
+        w.bytes(Buffer.from(batch.text, 'latin1'));
+      }
+      link.send(OLD_MESSAGES, w.buf, 0, w.pos);
+    };
+    for (const batch of kept.beyond(new Map([[origin, number]]))) send(batch);
+    send(null);
+    wake();
+  }
+
+  private onOldMessages(r: ByteReader): void {
+    const { kept, monotonic, onGap } = this.deps;
+    const [origin, owed] = [r.str(), r.u53()];
+    const [stream, asked] = [kept.streams.get(origin), this.asked.get(origin)];
+    if (stream === undefined) return;
+    if (asked !== undefined) asked.at = monotonic();
+    if (owed > Math.max(stream.latest, stream.owed)) {
+      kept.lose(origin, owed, true);
+      onGap();
+    }
+    if (r.end - r.pos > HEADER_BYTES) {
+      this.take(origin, r.u32(), r.buf, r.pos, r.end);
+      return;
+    }
+    stream.latest = Math.max(stream.latest, r.u53());
+    this.asked.delete(origin);
+    this.releaseWaiting();
+    this.ask(origin);
+  }
+
+  private releaseWaiting(): void {
+    for (const [peer, { waiting }] of this.holdings) {
+      const latest = this.deps.kept.streams.get(peer.id)?.latest ?? 0;
+      while (waiting.length > 0 && waiting[0].number <= latest) waiting.shift()!.then();
+    }
+  }
+
+  /** Drops the messages that are too old. */
+  expire(now: number): void {
+    this.seal();
+    this.deps.kept.expire(now, ({ origin, last }) => origin !== this.deps.self || last <= this.copiedUpTo);
+  }
+
+  /** Tells the peers what is new here, and asks for what does not arrive by itself. Called every few ms in a cluster. */
+  sweep(now: number): void {
+    if (now - this.roundAt < TELL_MS) return;
+    this.roundAt = now;
+    const { kept, cluster, self } = this.deps;
+    for (const [peer, { link }] of this.holdings) if (peer.link !== link) this.holdings.delete(peer);
+    const links = [...this.holdings.values()];
+    for (const [origin, { link, at }] of this.asked)
+      if (now - at > ASK_MS || !links.some((one) => one.link === link)) this.asked.delete(origin);
+    const stalled = new Map<string, number>();
+    for (const [origin, { latest }] of kept.streams) {
+      if (origin === self) continue;
+      if (!cluster!.ring.isMember(origin) && !cluster!.peers.byId.get(origin)?.link) kept.streams.delete(origin);
+      else if (links.some(({ numbers }) => (numbers.get(origin) ?? 0) > latest)) stalled.set(origin, latest);
+      if (stalled.has(origin) && this.stalled.get(origin) === latest) this.ask(origin);
+    }
+    this.stalled = stalled;
+    this.releaseWaiting();
+    this.seal();
+    const told = [...kept.streams.values()].map(({ latest }) => latest).join();
+    if (told !== this.told) this.tell(this.peers());
+    this.told = told;
+  }
+}
