@@ -200,14 +200,14 @@ longTest('a healthy node tells the item that it has popped, although another nod
   assert.deepEqual([await popped, await redis.lrange('jobs', 0, -1)], [['jobs', 'first'], ['second']]);
 });
 
-longTest('under write-min-nodes 1 an ordinary write stays in doubt, and one to a group does not', async (t) => {
+longTest('under write-min-nodes 1 an ordinary write gets its reply, as one to a group does', async (t) => {
   const cluster = await startNodes(t, { count: 3, directives: { 'linearizable-keys': 'g g:' } });
   const { redis, loseReplies } = await behindRelays(t, cluster.nodes);
   const got = await loseReplies(
     () => [redis.incr('g:n'), redis.incr('n')],
     (home) => home.kill(),
   );
-  assert.deepEqual(got, [1, 'INDOUBT']);
+  assert.deepEqual(got, [1, 1]);
 });
 
 longTest('a client that is itself paused during the failover gets its replies', async (t) => {

@@ -33,6 +33,7 @@ export const NOT_OFFERED = new ReplyError(
 );
 /** The id of the record of a session's end, which is above every mark. */
 const LAST_MARK = 2 ** 52;
+const NOTE_RETRY_MS = 100;
 const MAX_SERIAL = 2 ** 32 - 1;
 
 export interface Records {
@@ -196,9 +197,10 @@ export class Homes implements SessionGate {
     const stamp = client.stamp!;
     const ticket = runner.suspend(client, argv, 'session');
     void this.notes!.leave(stamp).then((isMade) => {
-      if (!isMade) return runner.failWaiting(ticket, SESSION_OVER);
-      stamp.note = 'made';
-      runner.retry(ticket);
+      if (isMade) stamp.note = 'made';
+      // After a failure the checks decide anew whether the session is over, or another node should run the command.
+      if (isMade) runner.retry(ticket);
+      else runner.timers.after(NOTE_RETRY_MS, () => runner.retry(ticket));
     });
   }
 

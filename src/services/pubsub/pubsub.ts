@@ -303,7 +303,7 @@ export class Channels {
       for (const pattern of names[PATTERN].keys())
         if (globMatch(pattern, channel)) this.give(client, PATTERN, ['pmessage', pattern, channel, message], arrival);
     }
-    this.resumption.follow(client);
+    if (client.wantsResume) this.resumption.follow(client);
   }
 
   /** Returns true if each message for these subscriptions is one that all nodes keep. */

@@ -38,8 +38,8 @@ export class SessionFaults {
       network.clog(home.host, ports.host);
       await this.wait(0, 150);
     };
-    const restartOthers = async () => {
-      for (const machine of others.filter(() => random.next() < 0.9)) {
+    const restartOthers = async (machines = others.filter(() => random.next() < 0.9)) => {
+      for (const machine of machines) {
         cluster.kill(machine);
         await restart(cluster, machine);
       }
@@ -77,13 +77,15 @@ export class SessionFaults {
         cluster.resume(home);
         await cluster.ready(10_000);
       },
-      // The program asks only when the records are gone.
+      // The program asks only when the records are gone. A node that has missed the last writes may keep running.
       forgetful: async () => {
+        const unaware = others.slice(0, random.next() < 0.7 ? 1 : 0);
+        for (const { host } of unaware) network.cut(home.host, host);
         await holdReplies();
         ports.time.pause();
         network.cut(home.host, ports.host);
         cluster.kill(home);
-        await restartOthers();
+        await restartOthers(others.slice(unaware.length));
         await cluster.time.sleep(3000);
         ports.time.resume();
       },

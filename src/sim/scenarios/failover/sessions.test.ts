@@ -17,13 +17,16 @@ tieredTest('random runs with sessions pass', async () => {
 
 /** A bug must show within this many seeds of its fault. */
 const MAX_SEEDS = 10;
-const BUGS: [Break, SessionFault, string, RegExp][] = [
+const BUGS: [Break, SessionFault, string, RegExp, Partial<SessionPlan>?][] = [
   ['skipsRenewal', 'late-requests', GROUP, /each write runs once|twice/],
   ['ignoresReach', 'forgetful', ORDINARY, /each write runs once|twice/],
   ['trustsOneReplica', 'lone-copy', ORDINARY, /two increments|twice/],
+  ['ignoresLaterWrite', 'lone-copy', ORDINARY, /two increments|twice/],
+  ['decidesAlone', 'isolate', ORDINARY, /each write runs once|twice/, { trouble: 'single', isCache: true }],
+  ['replaysTooFew', 'vanish', ORDINARY, /the message \S+ is lost/, { trouble: 'single' }],
 ];
 
-for (const [bug, only, prefix, complaint] of BUGS)
+for (const [bug, only, prefix, complaint, more] of BUGS)
   longTest(`planted: ${bug} is found under the fault ${only}`, async (t) => {
     for (let seed = 1; seed <= MAX_SEEDS; seed++) {
       const plan = {
@@ -35,6 +38,7 @@ for (const [bug, only, prefix, complaint] of BUGS)
         isCache: false,
         limits: {},
         only,
+        ...more,
       } as const;
       const problems = await planted(bug, () => problemsIn(plan));
       if (problems.length === 0) continue;

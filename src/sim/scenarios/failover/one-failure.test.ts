@@ -1,0 +1,160 @@
+// @isolation simulated
+/** What the commands of `connect` and the proxy get when a node fails under the server's defaults. */
+import assert from 'node:assert/strict';
+import { REMEMBER_MS } from '../../../cluster/replication/reply-cache.ts';
+import { EVERYTHING, MAX_RECORDED_BYTES } from '../../../session/stamp.ts';
+import { longTest, test } from '../../effort.ts';
+import { restart } from '../../processes.ts';
+import { ClientScene } from '../../scenes/client-scene.ts';
+
+const WRITES = ['GET n', 'INCR n', 'LPOP jobs', "EVAL return(redis.call('INCR','unnamed')) 1 k"];
+const TRANSACTION = ['MULTI', 'INCR a', 'INCR b', 'EXEC'];
+
+for (const reached of [1, 0, 2])
+  (reached === 1 ? test : longTest)(
+    `writes that have reached ${reached} replicas run once and get their replies`,
+    () => {
+      const s = new ClientScene();
+      return s.play(async () => {
+        const [program, worker] = [await s.program(['RPUSH jobs x y z']), await s.program()];
+        const work = () =>
+          Promise.all([
+            program.send(...WRITES, ...TRANSACTION),
+            s.time.sleep(10).then(() => worker.send('BRPOP jobs 0')),
+          ]);
+        const [replies, [popped]] = await s.crashDuring(work, s.others.slice(reached));
+        assert.deepEqual(
+          [replies, popped],
+          [
+            [null, 1, 'x', 1, 'OK', 'QUEUED', 'QUEUED', [1, 1]],
+            ['jobs', 'z'],
+          ],
+        );
+        assert.deepEqual(await program.send('MGET n unnamed a b', 'LRANGE jobs 0 -1'), [['1', '1', '1', '1'], ['y']]);
+      });
+    },
+  );
+
+for (const place of [0, 1, 2, -1])
+  longTest(
+    `on five nodes, a write that one replica has is completed, with the home at place ${place} of its key`,
+    () => {
+      const s = new ClientScene(5);
+      return s.play(async () => {
+        const program = await s.program();
+        const key = Array.from({ length: 100 }, (_, i) => `k${i}`).find(
+          (name) => s.homes(name).indexOf(s.home) === place,
+        )!;
+        const [coordinator, taker, other] = s.homes(key);
+        s.network.clog(coordinator.host, other.host);
+        s.network.clog(taker.host, coordinator.host);
+        const replies = program.send(`INCR ${key}`);
+        await s.time.sleep(50);
+        s.isolate(coordinator);
+        s.kill(coordinator);
+        assert.deepEqual([await replies, await program.send(`GET ${key}`)], [[1], ['1']]);
+      });
+    },
+  );
+
+test('a pop that has waited for longer than the records reach goes on waiting after a crash', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const [worker, producer] = [await s.program(), await s.program()];
+    const popped = worker.send('BLPOP jobs 0');
+    await s.time.sleep(1000);
+    // A node that restarts has no older records.
+    s.kill(s.others[0]);
+    await restart(s, s.others[0]);
+    await s.time.sleep(8000);
+    s.doom()();
+    await producer.send('RPUSH jobs job');
+    assert.deepEqual(await popped, [['jobs', 'job']]);
+  });
+});
+
+longTest('a pop that has waited for minutes gets the item that its node has taken just before a crash', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const worker = await s.program();
+    const popped = worker.send('BLPOP jobs 0');
+    await s.time.sleep(3 * REMEMBER_MS);
+    assert.equal([...s.home.server!.clients.values()].filter(({ input }) => input.buffer !== null).length, 0);
+    await s.crashDuring(() => s.ask(s.others[0], ['RPUSH', 'jobs', 'job']));
+    assert.deepEqual(await popped, [['jobs', 'job']]);
+  });
+});
+
+longTest(
+  'a pop of an item that is too large to record gets an error, and without a session is sent again',
+  async () => {
+    for (const [sessions, reply] of [
+      [true, 'INDOUBT'],
+      [false, null],
+    ] as const) {
+      const s = new ClientScene();
+      await s.play(async () => {
+        const worker = await s.program(['PING'], { sessions });
+        await s.ask(s.home, ['RPUSH', 'jobs', 'x'.repeat(MAX_RECORDED_BYTES)]);
+        assert.deepEqual(await s.crashDuring(() => worker.send('BLPOP jobs 2')), [reply]);
+      });
+    }
+  },
+);
+
+longTest('a pop whose connection breaks while another node is down goes on waiting', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const [worker, producer] = [await s.program(), await s.program()];
+    s.kill(s.others[0]);
+    await s.time.sleep(2000);
+    const popped = worker.send('BLPOP jobs 0');
+    await s.time.sleep(100);
+    for (const socket of s.ports.upstreams) socket.destroy();
+    await s.time.sleep(3000);
+    await producer.send('RPUSH jobs job');
+    assert.deepEqual(await popped, [['jobs', 'job']]);
+  });
+});
+
+for (const keepsHome of [true, false])
+  longTest(
+    `the last node stays writable, and sessions return by themselves (${keepsHome ? 'at' : 'beside'} the home)`,
+    () => {
+      const s = new ClientScene();
+      return s.play(async () => {
+        const [program, listener, worker] = [
+          await s.program(['INCR n']),
+          await s.program(['SUBSCRIBE news']),
+          await s.program(),
+        ];
+        const popped = worker.send('BLPOP jobs 0');
+        await s.time.sleep(100);
+        const dead = keepsHome ? s.others : [s.home, s.others[0]];
+        for (const machine of dead) s.kill(machine);
+        const began = s.time.monotonic();
+        await s.time.sleep(200);
+        assert.deepEqual(await program.send('INCR n', 'RPUSH jobs job', 'PUBLISH news alone'), [2, 1, 1]);
+        assert.ok(s.time.monotonic() - began < 5000);
+        assert.deepEqual(await popped, [keepsHome ? ['jobs', 'job'] : 'INDOUBT']);
+        for (const machine of dead) await restart(s, machine);
+        await s.time.sleep(5000);
+        await program.send('INCR n');
+        assert.ok([...s.home.server!.clients.values()].some(({ session }) => session?.coverage === EVERYTHING));
+        assert.deepEqual(await s.crashDuring(() => program.send('INCR n')), [4]);
+        assert.deepEqual([listener.messages, listener.gaps], [['alone'], 0]);
+      });
+    },
+  );
+
+longTest('on five nodes, a key whose other replicas are down stays writable, and a write in flight is in doubt', () => {
+  const s = new ClientScene(5);
+  return s.play(async () => {
+    const program = await s.program();
+    const key = Array.from({ length: 100 }, (_, i) => `k${i}`).find((name) => s.homes(name)[0] === s.home)!;
+    for (const machine of s.homes(key).slice(1)) s.kill(machine);
+    await s.time.sleep(3000);
+    assert.deepEqual(await program.send(`INCR ${key}`, `INCR ${key}`), [1, 2]);
+    assert.deepEqual(await s.crashDuring(() => program.send(`INCR ${key}`)), ['INDOUBT']);
+  });
+});
