@@ -358,7 +358,7 @@ for (const fault of ['kill', 'pause', 'cut'] as const)
       await s.play(async () => {
         await s.time.sleep(1000);
         const [producer, worker, listener] = [s.program(), s.program(), new Program(s, { afterGap: 'close' })];
-        await listener.send('HELLO 3', 'SUBSCRIBE control');
+        await listener.send('HELLO 3', 'SSUBSCRIBE control');
         const [pushed, read]: string[][] = [[], []];
         let isGivingUp = false;
         listener.onError = () => {
@@ -396,7 +396,7 @@ for (const busyMs of [CLOSE_MS, 3 * CLOSE_MS, 60_000])
     await s.play(async () => {
       await s.time.sleep(1000);
       const [producer, worker, listener] = [s.program(), s.program(), new Program(s, { afterGap: 'close' })];
-      await listener.send('HELLO 3', 'SUBSCRIBE control');
+      await listener.send('HELLO 3', 'SSUBSCRIBE control');
       await producer.send('LPUSH jobs 1 2');
       await worker.send('BRPOP jobs 1');
       const closed = new Promise((resolve) => (listener.onError = resolve));
@@ -453,7 +453,7 @@ for (const fault of ['kill', 'pause', 'cut'] as const) {
     await s.play(async () => {
       await s.time.sleep(1000);
       const listener = new Program(s, { afterGap: 'close' });
-      await listener.send('HELLO 3', 'SUBSCRIBE control', 'INCR n');
+      await listener.send('HELLO 3', 'SSUBSCRIBE control', 'INCR n');
       const closed = new Promise((resolve) => (listener.onError = resolve));
       s.network.clog(s.node.host, s.ports.host);
       const replies = listener.send('INCR n');
