@@ -35,6 +35,8 @@ export class Session {
   /** The marks of the last write outside of a group, and of the last one that leaves no record. */
   lastOrdinary = 0;
   lastUncovered = 0;
+  /** True if a script has only read since the last write, which may overtake it on any key. */
+  hasReadAnyKey = false;
 
   constructor(tag: number, serial: number, openedAt: number, coverage: number) {
     this.tag = tag;

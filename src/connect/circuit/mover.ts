@@ -54,6 +54,7 @@ export class Mover {
     if (circuit.overlap?.isOver(ports.now())) circuit.overlap = null;
     if (upstream === null || upstream.phase === 'closed') return;
     const { host } = upstream;
+    upstream.session.onProbed();
     if (upstream.hasHeard || this.isPaused) [upstream.hasHeard, upstream.heardAt] = [false, ports.now()];
     // Before it is open, an upstream connection has none of the program's requests.
     const isStuck = upstream.openedAt < 0 && host.silentMs >= SILENT_MS && findings.good.length > 0;

@@ -9,6 +9,7 @@ import type { Host } from '../health/host.ts';
 import type { Timer } from '../wire/ports.ts';
 import type { CircuitState } from './state.ts';
 import type { UpstreamConnection } from './upstream-connection.ts';
+import { coversPops } from './upstream-session.ts';
 
 /** The program has this many ms to finish, and more at a stopping node that waits for its clients. */
 const FINISH_MS = 500;
@@ -36,6 +37,9 @@ export function reasonToMove(
   const verdict = findings.verdictOn(host, options.silenceMs);
   if (verdict === 'unwell' || (verdict === 'stopping' && findings.good.length > 0)) return verdict;
   if (host.silentMs > 0) return null;
+  // A pop that waits without a session could lose its item in silence, so it is sent again in one.
+  const isUncovered = options.sessions && blocker?.sending && !coversPops(blocker.sending.session);
+  if (isUncovered && upstream.watch !== 'active' && upstream.session.isDue(host.sessions)) return 'better';
   const { receiverHost } = tracking;
   if (receiverHost !== undefined)
     return receiverHost !== host && findings.good.includes(receiverHost) ? 'better' : null;

@@ -3,7 +3,7 @@
  * loss, another node can tell what has become of each (`resolution.ts`). A session belongs to one login, and to what
  * its node covered then.
  */
-import type { Value } from '../wire/values.ts';
+import { NodeError, type Value } from '../wire/values.ts';
 
 export const OPEN_SESSION = ['DYNAMO', 'SESSION'];
 
@@ -33,6 +33,8 @@ export class UpstreamSession {
    * What the node offered when it was last asked. It is null if that was not known, and undefined before a new login.
    */
   private offered: number | null | undefined;
+  /** True if the node has had no session to give, which may change without a probe noticing. */
+  private wasRefused = false;
 
   /** Returns true if a session should be asked for before the next request. */
   isDue(offered: number | null): boolean {
@@ -43,6 +45,12 @@ export class UpstreamSession {
     return !isKnown;
   }
 
+  /** Lets the next offer count as new if the last request was refused. Called after each round of probes. */
+  onProbed(): void {
+    if (this.wasRefused && !this.isOpening && this.offered !== undefined) this.offered = 0;
+    this.wasRefused = false;
+  }
+
   /** Notes that the request for a session leaves. */
   begin(offered: number | null): void {
     [this.current, this.count, this.isOpening, this.offered] = [{ token: null }, 0, true, offered];
@@ -51,6 +59,7 @@ export class UpstreamSession {
   onReply(reply: Value): void {
     this.isOpening = false;
     if (typeof reply === 'string') this.current.token = reply;
+    this.wasRefused = reply instanceof NodeError && reply.message.startsWith('NOSESSION');
   }
 
   /** Notes that a command leaves which may change the user. The later requests are not covered by the present token. */

@@ -23,15 +23,21 @@ import type { Client, ReplyPlaceholder } from '../../session/client.ts';
 import { recordedStamp, type Stamp } from '../../session/stamp.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
-import { type InternalClient, isForwarded, isInternal } from '../execution/internal-client.ts';
+import { type InternalClient, isForwarded, isInternal, isRerun } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
-import { encodeBackupReply, recordedReply, withReads } from '../forwarding/backup-reply.ts';
+import {
+  encodeBackupReply,
+  NO_READS,
+  type OvertakenRead,
+  recordedReply,
+  withReads,
+} from '../forwarding/backup-reply.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { CurrentCommand } from './current-command.ts';
 import { LateReply } from './late-reply.ts';
 import type { LaterCommands } from './later-commands.ts';
 import type { Operations } from './operations.ts';
-import { overtakenReads } from './overtaken-reads.ts';
+import { hashesOf, overtakenReads } from './overtaken-reads.ts';
 
 type RunnerView = Pick<
   Runner,
@@ -127,7 +133,23 @@ export class Commit {
     const stamp = hasWritten && client.stamp !== null ? this.stampOfWrite(client, command, start) : null;
     const isNamed = hasWritten && (stamp !== null || isForwarded(client));
     const reply = isNamed ? replyBytes(runner.output.w.buf, start, end) : UNSURE;
-    const recorded = stamp === null ? null : this.recordOf(stamp, reply, changes);
+    let keysRead =
+      this.current.conditional && command.onlyKey === 0 ? this.keysOnlyRead(command, argv, changes) : NO_KEYS;
+    const overtakes = stamp !== null && this.mayOvertake(stamp, changes);
+    // A rerun must not fail again for a key that it does not use.
+    const checked = overtakes && this.current.conditional && !isRerun(client) ? [...keysRead] : null;
+    const reads = overtakes
+      ? overtakenReads(
+          runner,
+          { replicator: cluster.replicator, routes: this.current.routes },
+          this.operations,
+          stamp,
+          changes!,
+          checked,
+        )
+      : NO_READS.reads;
+    keysRead = checked ?? keysRead;
+    const recorded = stamp === null ? null : this.recordOf(stamp, command, reply, changes, reads);
     let request: RequestName | null = null;
     if (isNamed && isForwarded(client)) {
       request = this.requestOf(client, command, argv, reply);
@@ -135,8 +157,6 @@ export class Commit {
       if (stamp !== null) cluster.replyCache.record(stamp.tag, stamp.serial, stamp.mark, BEGUN, UNSURE);
     } else if (stamp !== null)
       request = { tag: stamp.tag, serial: stamp.serial, id: stamp.mark, reply: recorded!, piggyback: null };
-    const keysRead =
-      this.current.conditional && command.onlyKey === 0 ? this.keysOnlyRead(command, argv, changes) : NO_KEYS;
     const sent = cluster.fanOut.replicate(this.current, request, keysRead);
     runner.keys.scope.isConditional = false;
     if (sent !== null) {
@@ -180,15 +200,32 @@ export class Commit {
     return isFenceable ? recordedStamp(stamp, blocks, runner.output.w.buf, start) : null;
   }
 
-  /** Returns what the record of a session's write keeps: its reply, its messages and the reads that it overtakes. */
-  private recordOf(stamp: Stamp, reply: Buffer, changes: UndoRecord | null): Buffer {
+  /** Returns true if a read that is still under way may have used a key of this write. */
+  private mayOvertake({ home }: Stamp, changes: UndoRecord | null): boolean {
+    const { uncommitted, hasOlderMember } = this.cluster;
+    if (changes === null || hasOlderMember) return false;
+    if (home?.hasReadAnyKey) {
+      home.hasReadAnyKey = false;
+      return true;
+    }
+    let read: UndoRecord | null = changes;
+    while (read !== null && !uncommitted.isRead(read.o.slot)) read = read.next;
+    return read !== null;
+  }
+
+  /** Returns what the record of a session's write keeps: its reply, its messages and what it means for earlier reads. */
+  private recordOf(
+    stamp: Stamp,
+    command: Command,
+    reply: Buffer,
+    changes: UndoRecord | null,
+    reads: readonly OvertakenRead[],
+  ): Buffer {
     const { runner, cluster } = this;
     if (!stamp.keeps(reply.length) || runner.deferred !== null) return UNSURE;
     const recorded = runner.publisher.hasPublished ? recordedReply(reply, runner.publisher.published, cluster) : reply;
-    let read = changes;
-    while (read !== null && !cluster.uncommitted.isRead(read.o.slot)) read = read.next;
-    if (read === null || cluster.hasOlderMember) return recorded;
-    return withReads(recorded, overtakenReads(runner, cluster.replicator, this.operations, stamp, changes!));
+    const listsKeys = command.usesAnyKey && !runner.hasFlushed && !cluster.hasOlderMember;
+    return withReads(recorded, { reads, written: listsKeys ? hashesOf(changes) : NO_READS.written });
   }
 
   /** Takes over the messages and notifications that the handler has produced, to send them when the command commits. */
@@ -325,7 +362,9 @@ export class Commit {
     const quorumBatch = cluster.replicator.quorumBatch();
     this.sentRead.n = opNumber;
     this.sentRead.replicaSet = replicaSet;
-    this.operations.record(quorumBatch, this.sentRead, 'read', client, argv, start, end);
+    const op = this.operations.record(quorumBatch, this.sentRead, 'read', client, argv, start, end);
+    op.awaitsWrite = !hasOneKey && client.stamp !== null;
+    if (command.usesAnyKey && client.stamp?.home) client.stamp.home.hasReadAnyKey = true;
     this.order.onRanHere(client, quorumBatch, this.current.isReplicaRead, !hasOneKey);
     if (command.usesAnyKey) this.laterCommands.onScriptRan(quorumBatch);
     return quorumBatch;

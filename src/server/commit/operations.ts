@@ -119,6 +119,8 @@ export interface Operation {
   /** The command's name in its client's session. A write's `recordedReply` is recorded under it when it is committed. */
   stamp: Stamp | null;
   recordedReply: Buffer | null;
+  /** True for a session's script or read of several keys, until a write has taken its reply along (`overtaken-reads.ts`). */
+  awaitsWrite: boolean;
 }
 
 export function transition(op: Operation, to: State): void {
@@ -226,6 +228,7 @@ export class Operations {
     op.number = internal ? client.number : 0;
     op.stamp = client.stamp;
     op.recordedReply = null;
+    op.awaitsWrite = false;
     if (op.kind !== PLAIN_WRITE) {
       op.argsAt = table.args.pos;
       argv.writeWithExtraKeys(table.args);
@@ -311,5 +314,6 @@ function blankOperation(): Operation {
     number: 0,
     stamp: null,
     recordedReply: null,
+    awaitsWrite: false,
   };
 }

@@ -7,7 +7,7 @@
  * were lost with the coordinator. Without messages it is plain RESP. Otherwise it consists of `WITH_MESSAGES`, the list
  * of messages, and the RESP. Replicas do not look into it, so only the forwarding node must know this form. The
  * record of a session's command has the same form, for the node that resolves the session. It may begin with
- * `WITH_READS` and the replies of earlier reads.
+ * `WITH_READS` and what the resolver must know about earlier reads.
  */
 import { ByteReader, ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { sumOf } from '../../base/lists.ts';
@@ -57,23 +57,31 @@ export interface OvertakenRead {
   readonly reply: Buffer;
 }
 
-export function withReads(recorded: Buffer, reads: readonly OvertakenRead[]): Buffer {
-  if (reads.length === 0 || recorded.length === 0) return recorded;
-  const w = new ByteWriter();
+export interface EarlierReads {
+  readonly reads: readonly OvertakenRead[];
+  /** The hashes of the keys that a script or transaction has written. Empty if it may have written any. */
+  readonly written: readonly number[];
+}
+export const NO_READS: EarlierReads = { reads: [], written: [] };
+
+export function withReads(recorded: Buffer, { reads, written }: EarlierReads): Buffer {
+  if (reads.length + written.length === 0 || recorded.length === 0) return recorded;
+  const w = new ByteWriter(HEADER_BYTES + 4 * written.length + recorded.length);
   w.u8(WITH_READS);
   writeList(w, reads, ({ mark, reply }) => {
     w.u53(mark);
     w.str(reply.latin1Slice());
   });
+  writeList(w, written, (hash) => w.u32(hash));
   w.bytes(recorded);
   return w.buf.subarray(0, w.pos);
 }
 
-export function splitReads(recorded: Buffer): [reads: OvertakenRead[], rest: Buffer] {
-  if (recorded[0] !== WITH_READS) return [[], recorded];
+export function splitReads(recorded: Buffer): [earlier: EarlierReads, rest: Buffer] {
+  if (recorded[0] !== WITH_READS) return [NO_READS, recorded];
   const r = new ByteReader(recorded, 1);
   const reads = readList(r, () => ({ mark: r.u53(), reply: Buffer.from(r.str(), 'latin1') }));
-  return [reads, recorded.subarray(r.pos)];
+  return [{ reads, written: readList(r, () => r.u32()) }, recorded.subarray(r.pos)];
 }
 
 /** Returns the parts of a backup reply. `messages` is null if it has none. */

@@ -179,6 +179,7 @@ export class Router {
     if (positions === null) return 'run';
     if (positions.length === 0) {
       // A script without declared keys may still use keys while it runs.
+      this.current.routes = this.routesFor(client, command, argv, positions);
       client.underWay.noteLane(null, command.write);
       if (command.write) this.noteWrite(client, command, ANYWHERE);
       return this.admitHere(client, command, argv, false);

@@ -214,7 +214,9 @@ export class Homes implements SessionGate {
     const isLogged = group !== null && this.cluster!.groups.at(group.slot) !== null;
     const hasKeys =
       command.keyed && !command.local && (command.onlyKey > 0 || !!table.keyPositions(command.spec, argv)?.length);
-    const isRecorded = isLogged || (hasKeys && home.coverage >= ALL_KEYS);
+    const isScript = command.usesAnyKey && command.group === 'scripting';
+    const isRecorded =
+      isLogged || home.coverage >= (hasKeys ? ALL_KEYS : isScript ? EVERYTHING : Number.POSITIVE_INFINITY);
     const isRepublished = command.name === 'publish' || command.name === 'republish';
     stamp.isCovered = isRecorded || isMixed;
     if (!command.mayReplicate || isLogged || (isRepublished && home.coverage === EVERYTHING)) return;

@@ -8,10 +8,11 @@ import { RequestParser } from '../../resp/parser.ts';
  * - `none`: it has changed nothing but its connection.
  * - `messages`: it may have published messages, which its request spells out.
  * - `keys`: it may have written its keys.
+ * - `found`: it is a script that names no key, and may have written any keys.
  * - `more`: it may have had an effect that only a node without other members records, as `FLUSHDB` has.
  * - `unknown`: it may have had an effect that nothing records, as `CONFIG SET` has.
  */
-const EFFECTS = ['none', 'messages', 'keys', 'more', 'unknown'] as const;
+const EFFECTS = ['none', 'messages', 'keys', 'found', 'more', 'unknown'] as const;
 export type Effect = (typeof EFFECTS)[number];
 
 /** One command, or a whole transaction. Its outcome is recorded under the number of its last request. */
@@ -45,6 +46,7 @@ function effectOf(command: Command | null, keys: readonly string[]): Effect {
   if (command.fullName === 'publish') return 'messages';
   // The commands of search run further commands, which have no stamp.
   if ((!command.mayReplicate && !command.becomes) || command.group === 'search') return 'unknown';
+  if (keys.length === 0 && command.becomes) return 'found';
   return keys.length > 0 && !command.local ? 'keys' : 'more';
 }
 
@@ -104,8 +106,9 @@ export function unitsOf(table: CommandTable, requests: readonly Buffer[]): Unit[
   return units;
 }
 
-/** The messages of a transaction with keys leave only after its write or its note, so they need no record of their own. */
+/** The messages and scripts of a transaction with keys have an effect only with its write or its note, so they need no record. */
 function effectIn(transaction: Unit | null, command: Command | null, keys: readonly string[]): Effect {
   const effect = effectOf(command, keys);
-  return transaction !== null && effect === 'more' && command!.group === 'pubsub' ? 'keys' : effect;
+  const isPart = effect === 'found' || (effect === 'more' && command!.group === 'pubsub');
+  return transaction !== null && isPart ? 'keys' : effect;
 }

@@ -4,6 +4,7 @@
  * Invariant: a request that may write gets `AGAIN` or `SKIPPED` only if every node that could know of its write has
  * reported, has forgotten nothing since the request was sent, and accepts no write of the session any more.
  */
+import { hash32 } from '../../base/hash.ts';
 import { pushAt } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import {
@@ -18,7 +19,7 @@ import {
 } from '../../cluster/replication/reply-cache.ts';
 import { splitDeadline } from '../../commands/collections/undelivered-pops.ts';
 import type { Verdict } from '../../services/context.ts';
-import { ALL_KEYS, markOf } from '../../session/stamp.ts';
+import { ALL_KEYS, EVERYTHING, markOf } from '../../session/stamp.ts';
 import { splitReads } from '../forwarding/backup-reply.ts';
 import type { Unit } from './units.ts';
 import type { Report } from './witness.ts';
@@ -74,7 +75,12 @@ export function verdictsOf(units: readonly Unit[], evidence: Evidence): Verdict[
       verdict = reply?.length ? reply : 'SKIPPED';
       if (verdict !== 'SKIPPED') read.add(unit);
     }
-    if (hasRun) written.add(unit);
+    const records = at(unit.last).filter(({ kind, reply }) => kind <= FINAL && reply.length > 0);
+    const isListed = typeof verdict !== 'string' && records.every((record) => record.written?.length);
+    if (hasRun && isListed && records.length > 0) {
+      written.addWritten(records.flatMap((record) => record.written!));
+      read.add(unit);
+    } else if (hasRun) written.add(unit);
     for (let i = unit.last; i >= unit.first; i--)
       verdicts.push(i === unit.last || typeof verdict === 'string' ? verdict : i === unit.first ? OK : QUEUED);
   }
@@ -116,11 +122,11 @@ function replyOf({ keys }: Unit, records: readonly Recorded[], evidence: Evidenc
 }
 
 /** Returns a record with the reply that it proves, and the records of the reads that have travelled in it. */
-function unpacked(record: Recorded, { completed }: Evidence): Recorded[] {
+function unpacked(record: Recorded, { completed }: Evidence): (Recorded & { written?: readonly number[] })[] {
   if (record.kind > FINAL) return [record];
-  const [reads, reply] = splitReads(provenReply(record.reply, completed.has(record.id)));
+  const [{ reads, written }, reply] = splitReads(provenReply(record.reply, completed.has(record.id)));
   return [
-    { ...record, reply },
+    { ...record, reply, written },
     ...reads.map(({ mark, reply }): Recorded => ({ id: mark, kind: READ, at: record.at, reply })),
   ];
 }
@@ -153,7 +159,8 @@ function wouldShow(unit: Unit, since: number, evidence: Evidence): boolean {
   const isStable =
     reports.every(({ signature }) => signature === reports[0].signature) &&
     reports.some(({ stableSince }) => stableSince <= since);
-  if (effect === 'unknown' || (effect !== 'keys' && !isAlone) || !isStable || !owners.includes(home)) return false;
+  const isRecorded = effect === 'keys' || (effect === 'found' && evidence.coverage === EVERYTHING);
+  if (effect === 'unknown' || (!isRecorded && !isAlone) || !isStable || !owners.includes(home)) return false;
   if (mayHaveNote && 2 * members.filter((id) => isComplete(nodes.get(id))).length <= members.length) return false;
   const showsOrdinary = () =>
     owners.length === 1
@@ -179,6 +186,7 @@ class UsedKeys {
   /** The groups of those keys, and the groups of which any key may have been used. '' stands for the ordinary keys. */
   private readonly groups = new Set<string>();
   private readonly wholeGroups = new Set<string>();
+  private readonly hashes = new Set<number>();
   private hasAll = false;
   private readonly evidence: Evidence;
 
@@ -195,8 +203,15 @@ class UsedKeys {
     }
   }
 
+  /** Adds the ordinary keys that a record lists by their hashes. */
+  addWritten(hashes: readonly number[]): void {
+    for (const hash of hashes) this.hashes.add(hash);
+    this.groups.add('');
+  }
+
   meet({ keys, usesAnyKey }: Unit): boolean {
-    if (keys.length === 0) return usesAnyKey && (this.hasAll || this.keys.size > 0);
+    if (keys.length === 0) return usesAnyKey && (this.hasAll || this.groups.size > 0);
+    if (this.hashes.size > 0 && keys.some((key) => this.hashes.has(hash32(key)))) return true;
     const groups = usesAnyKey ? this.groups : this.wholeGroups;
     return this.hasAll || keys.some((key) => this.keys.has(key) || groups.has(this.evidence.groupOf(key)));
   }

@@ -14,6 +14,7 @@ import { HOLD_MS, type Renewal } from './renewal.ts';
 
 const textsOf = (...list: errors.ReplyError[]) => new Set(list.map((error) => errors.errorBytes(error).latin1Slice()));
 const DOUBTS = textsOf(errors.MAY_HAVE_RUN, errors.TOO_FEW_COPIES);
+const TOO_FEW = textsOf(errors.NO_HOMES_TO_READ, errors.NO_HOMES_TO_WRITE);
 /** These say that nothing was changed. */
 const REFUSALS = textsOf(
   errors.NO_GROUP_COORDINATOR,
@@ -62,9 +63,11 @@ export class WithheldErrors {
     if ((!DOUBTS.has(text) && !REFUSALS.has(text)) || !isOpen(home) || this.renewal.isIsolated) return false;
     // A read that has failed only because this node has lost its ballot succeeds when it is sent again.
     const isLostRead = placeholder.replaces === 'read' && text.includes(errors.NO_GROUP_COORDINATOR.message);
+    // So does a command whose coordinator has just returned, and still takes the other replicas for dead.
+    const isOutdated = TOO_FEW.has(text) && this.areAllHealthy;
     placeholder.isWithheld = placeholder.stamp!.wasWithheld = true;
     const at = this.runner.clock.monotonic();
-    this.withheld.push({ placeholder, error, wantsVerdict: DOUBTS.has(text) || isLostRead, at });
+    this.withheld.push({ placeholder, error, wantsVerdict: DOUBTS.has(text) || isLostRead || isOutdated, at });
     this.renewal.expire();
     this.runner.timers.stir?.();
     return true;
@@ -92,9 +95,13 @@ export class WithheldErrors {
 
   /** Returns true if the loss of the connection would leave neither this request nor a later one in doubt. */
   private canBeSettled({ mark, home }: Stamp): boolean {
-    const { ring, peers } = this.cluster;
     if (home!.lastUncovered >= mark) return false;
-    return home!.lastOrdinary < mark || [...ring.owners].every((id) => peers.isHealthy(id));
+    return home!.lastOrdinary < mark || this.areAllHealthy;
+  }
+
+  private get areAllHealthy(): boolean {
+    const { ring, peers } = this.cluster;
+    return [...ring.owners].every((id) => peers.isHealthy(id));
   }
 }
 

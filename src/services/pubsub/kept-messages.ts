@@ -36,8 +36,8 @@ export interface Stream {
   /** This node lacks a message with this number, and has all later ones. */
   lost: number;
   /**
-   * The same, but only among the messages that a peer may have relied on. It leaves out what an origin has published
-   * while it was cut off, and the numbers between two of its processes.
+   * The same, but only among the messages that a subscriber is owed. It leaves out those that a session has published
+   * again because their origin was cut off, and the numbers between two processes of an origin.
    */
   owed: number;
 }
@@ -89,14 +89,14 @@ export class KeptMessages {
     if (isOwed) stream.owed = Math.max(stream.owed, number);
   }
 
-  /** Drops the batches that are too old. `isShared` returns true if a second node has had the batch. */
-  expire(now: number, isShared: (batch: Batch) => boolean): void {
+  /** Drops the batches that are too old. `isOwed` returns true if a batch counts for `Stream.owed`. */
+  expire(now: number, isOwed: (batch: Batch) => boolean): void {
     for (
       let oldest = this.batches[this.dropped];
       oldest && now - oldest.at > KEEP_MS;
       oldest = this.batches[this.dropped]
     )
-      this.dropOldest(isShared(oldest));
+      this.dropOldest(isOwed(oldest));
   }
 
   private dropOldest(isOwed: boolean): void {

@@ -5,9 +5,10 @@
  *     MESSAGES        a batch of the sender: u53 previous, u53 last, u8 1 if a message has a name, and its messages
  *                     each is a varint with its number less `previous`, varint connection, channel, text, and its name
  *     MESSAGES_HELD   for each origin its id, and the u53 number up to which the sender has its messages
- *     ASK_MESSAGES    an origin, and the u53 number beyond which the sender wants its messages
+ *     ASK_MESSAGES    an origin, and the u53 number beyond which the sender wants its messages, also the future ones
+ *                     without the number, the sender wants no more of them
  *     OLD_MESSAGES    a part of the response: an origin, u53 `Stream.owed`, u32 age in ms, and a batch
- *                     the last part has no age and no batch, but the u53 `Stream.latest`
+ *                     the part behind the kept batches has no age and no batch, but the u53 `Stream.latest`
  *
  * Invariant: a node takes each origin's batches in order, and skips one only if the peer that it asks has dropped it.
  */
@@ -16,7 +17,7 @@ import type { Link } from '../../cluster/bus/link.ts';
 import { ASK_MESSAGES, MESSAGES, MESSAGES_HELD, OLD_MESSAGES } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import type { Batch, KeptMessages, Stream } from './kept-messages.ts';
+import type { KeptMessages, Stream } from './kept-messages.ts';
 import { type MessageName, type Repeats, readName, writeName } from './repeats.ts';
 
 /** A node tells its peers what it has at this interval in ms, if that has changed. It asks after twice that time. */
@@ -78,12 +79,20 @@ interface Holdings {
   readonly numbers: Map<string, number>;
   /** The callbacks of `whenCaughtUp`, each with the number of the peer's own messages that it waits for. */
   readonly waiting: { number: number; then: () => void }[];
+  /**
+   * The origins whose new batches the peer passes on to this node, and this node to the peer. Such a batch travels before
+   * its publisher has the reply, so the messages that this publisher sends at its next node can't overtake it.
+   */
+  readonly gives: Set<string>;
+  readonly wants: Set<string>;
 }
 
 export class MessageRelay {
   readonly own: Stream;
   /** A second node has had this node's messages up to this number. */
   private copiedUpTo = 0;
+  /** The last of this node's messages whose publisher will not publish it again, even if no other node has it. */
+  finalUpTo = 0;
   /** The open batch: its frame, when it was begun, its last number, and the numbers that this node has had before. */
   private readonly w = new ByteWriter();
   private open: { at: number; last: number; repeats: Set<number> | null } | null = null;
@@ -103,7 +112,7 @@ export class MessageRelay {
     const messages = deps.cluster?.messages;
     messages?.onInPlace(MESSAGES, (peer, buf, start, end) => this.onMessages(peer, buf, start, end));
     messages?.on(MESSAGES_HELD, (peer, r) => this.onHeld(peer, r));
-    messages?.on(ASK_MESSAGES, (_, r, link) => this.onAsked(link, r.str(), r.u53()));
+    messages?.on(ASK_MESSAGES, (peer, r) => this.onAsked(peer, r));
     messages?.on(OLD_MESSAGES, (_, r) => this.onOldMessages(r));
   }
 
@@ -175,15 +184,27 @@ export class MessageRelay {
 
   private holdingsOf(peer: Peer): Holdings {
     if (this.holdings.get(peer)?.link !== peer.link) this.holdings.delete(peer);
-    return this.holdings.getOrInsertComputed(peer, () => ({ link: peer.link!, numbers: new Map(), waiting: [] }));
+    return this.holdings.getOrInsertComputed(peer, () => ({
+      link: peer.link!,
+      numbers: new Map(),
+      waiting: [],
+      gives: new Set(),
+      wants: new Set(),
+    }));
   }
 
   private onMessages(peer: Peer, buf: Buffer, start: number, end: number): void {
     const r = new ByteReader(buf, start, end);
     const [previous, last] = [r.u53(), r.u53()];
     this.holdingsOf(peer).numbers.set(peer.id, last);
-    if (previous > this.deps.kept.streamOf(peer.id, previous).latest) this.ask(peer.id);
-    else this.take(peer.id, null, buf, start, end);
+    const { latest } = this.deps.kept.streamOf(peer.id, previous);
+    if (previous > latest) {
+      this.ask(peer.id);
+      return;
+    }
+    this.take(peer.id, null, buf, start, end);
+    for (const { link, gives } of this.holdings.values())
+      if (last >= latest && gives.delete(peer.id)) this.sendAsk(link, peer.id, null);
   }
 
   /** Delivers and keeps a batch, unless this node has it. @param ageMs null if the batch comes straight from its origin */
@@ -199,6 +220,8 @@ export class MessageRelay {
       if (message.name !== null && deps.repeats.isRepeat(message.name)) (repeats ??= new Set()).add(message.number);
       else deps.deliver(message, ageMs === null ? Number.POSITIVE_INFINITY : at);
     deps.kept.add({ origin, previous, last, at, repeats }, buf, start, end);
+    for (const { link, wants } of this.holdings.values())
+      if (wants.has(origin)) this.sendOld(link, origin, ageMs ?? 0, buf.subarray(start, end));
   }
 
   /** Calls back when this node has taken all batches that the peer has sent so far, unless their link ends first. */
@@ -251,43 +274,54 @@ export class MessageRelay {
   /**
    * Asks for the messages of an origin that a peer has and this node lacks. The peer with the fewest comes first,
    * because an origin that has restarted is ahead of all, and has none of its earlier messages.
+   * @param isCutOff true if this node does not hear the origin, and so asks even before it lacks anything
    */
-  private ask(origin: string): void {
-    const { kept, monotonic, wake } = this.deps;
+  private ask(origin: string, isCutOff = false): void {
+    const { kept, monotonic } = this.deps;
     const { latest } = kept.streams.get(origin)!;
-    const numberAt = ([, { numbers }]: [Peer, Holdings]) => numbers.get(origin) ?? 0;
+    const numberAt = ([, { numbers }]: [Peer, Holdings]) => numbers.get(origin) ?? -1;
     const holders = [...this.holdings].filter((one) => one[0].link === one[1].link && one[0].state === 'alive');
-    const [holder] = holders.filter((one) => numberAt(one) > latest).sort((a, b) => numberAt(a) - numberAt(b));
+    const [ahead] = holders.filter((one) => numberAt(one) > latest).sort((a, b) => numberAt(a) - numberAt(b));
+    const holder = ahead ?? holders.find((one) => isCutOff && numberAt(one) === latest);
     if (holder === undefined || this.asked.has(origin)) return;
-    const { link } = holder[1];
-    const w = new ByteWriter();
-    w.str(origin);
-    w.u53(latest);
-    if (link.send(ASK_MESSAGES, w.buf, 0, w.pos)) this.asked.set(origin, { link, at: monotonic() });
-    wake();
+    const { link, gives } = holder[1];
+    if (!this.sendAsk(link, origin, latest)) return;
+    this.asked.set(origin, { link, at: monotonic() });
+    if (holder[0].id !== origin) gives.add(origin);
   }
 
-  private onAsked(link: Link, origin: string, number: number): void {
-    const { kept, monotonic, wake } = this.deps;
-    const now = monotonic();
-    this.expire(now);
-    const stream = kept.streams.get(origin);
-    if (stream === undefined) return;
+  private sendAsk(link: Link, origin: string, number: number | null): boolean {
     const w = new ByteWriter();
-    const send = (batch: Batch | null) => {
-      w.reset();
-      w.str(origin);
-      w.u53(stream.owed);
-      if (batch === null) w.u53(stream.latest);
-      else {
-        w.u32(Math.floor(now - batch.at));
-        w.bytes(Buffer.from(batch.text, 'latin1'));
-      }
-      link.send(OLD_MESSAGES, w.buf, 0, w.pos);
-    };
-    for (const batch of kept.beyond(new Map([[origin, number]]))) send(batch);
-    send(null);
-    wake();
+    w.str(origin);
+    if (number !== null) w.u53(number);
+    this.deps.wake();
+    return link.send(ASK_MESSAGES, w.buf, 0, w.pos);
+  }
+
+  private onAsked(peer: Peer, r: ByteReader): void {
+    const { kept, monotonic } = this.deps;
+    const [origin, now, { link, wants }] = [r.str(), monotonic(), this.holdingsOf(peer)];
+    wants.delete(origin);
+    if (r.done || !kept.streams.has(origin)) return;
+    wants.add(origin);
+    this.expire(now);
+    for (const { at, text } of kept.beyond(new Map([[origin, r.u53()]])))
+      this.sendOld(link, origin, now - at, Buffer.from(text, 'latin1'));
+    this.sendOld(link, origin, 0, null);
+  }
+
+  private sendOld(link: Link, origin: string, ageMs: number, batch: Buffer | null): void {
+    const { owed, latest } = this.deps.kept.streams.get(origin)!;
+    const w = new ByteWriter();
+    w.str(origin);
+    w.u53(owed);
+    if (batch === null) w.u53(latest);
+    else {
+      w.u32(Math.floor(ageMs));
+      w.bytes(batch);
+    }
+    link.send(OLD_MESSAGES, w.buf, 0, w.pos);
+    this.deps.wake();
   }
 
   private onOldMessages(r: ByteReader): void {
@@ -320,7 +354,8 @@ export class MessageRelay {
   /** Drops the messages that are too old. */
   expire(now: number): void {
     this.seal();
-    this.deps.kept.expire(now, ({ origin, last }) => origin !== this.deps.self || last <= this.copiedUpTo);
+    const owedUpTo = Math.max(this.copiedUpTo, this.finalUpTo);
+    this.deps.kept.expire(now, ({ origin, previous }) => origin !== this.deps.self || previous < owedUpTo);
   }
 
   /** Tells the peers what is new here, and asks for what does not arrive by itself. Called every few ms in a cluster. */
@@ -337,7 +372,10 @@ export class MessageRelay {
       if (origin === self) continue;
       if (!cluster!.ring.isMember(origin) && !cluster!.peers.byId.get(origin)?.link) kept.streams.delete(origin);
       else if (links.some(({ numbers }) => (numbers.get(origin) ?? 0) > latest)) stalled.set(origin, latest);
-      if (stalled.has(origin) && this.stalled.get(origin) === latest) this.ask(origin);
+      const peer = cluster!.peers.byId.get(origin);
+      const isCutOff = kept.streams.has(origin) && (!peer?.link || peer.state !== 'alive');
+      if (isCutOff && !links.some(({ gives }) => gives.has(origin))) this.ask(origin, true);
+      else if (stalled.has(origin) && this.stalled.get(origin) === latest) this.ask(origin);
     }
     this.stalled = stalled;
     this.releaseWaiting();

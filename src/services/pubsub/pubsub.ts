@@ -352,6 +352,7 @@ export class Channels {
     const hasPeers = cluster !== null && !cluster.ring.isSole(cluster.self);
     if (hasPeers || this.resumption.isUsed) relay.append(arrival.number, connection, channel, message, name, isRepeat);
     else relay.pass(arrival.number);
+    if (session?.coverage !== EVERYTHING || this.secondCopies[1].isAlone) relay.finalUpTo = arrival.number;
     if (!isRepeat) this.receiveOwn(CHANNEL, arrival, source);
     if (cluster === null) return;
     if (cluster.hasOlderMember || this.sitePeers.size > 0) this.sendToSubscribers(CHANNEL, arrival);

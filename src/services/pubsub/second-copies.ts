@@ -19,7 +19,8 @@ export class SecondCopies {
   /** One wait for each tick, oldest first. */
   private readonly waits: Wait[] = [];
   private ofTick: Wait | null = null;
-  private isAlone = false;
+  /** True while no reply waits. */
+  isAlone = false;
   private readonly limitMs: number;
   private readonly hold: (connection: number, gate: OutputGate) => void;
   private readonly now: () => number;

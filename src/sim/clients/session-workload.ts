@@ -15,6 +15,8 @@ import { type Process, Program } from './program.ts';
 export const [GROUP, ORDINARY] = ['g:', 'o:'];
 const THINK_MS = 120;
 const INCR = "return(redis.call('INCR',KEYS[1]))";
+const INCR_UNNAMED = "return(redis.call('INCR',ARGV[1]))";
+const GET = "return(redis.call('GET',KEYS[1]))";
 const PUBLISH = "redis.call('GET',KEYS[1]);redis.call('PUBLISH','news',ARGV[1]);return(1)";
 
 const WRITE_AND_PUBLISH = "redis.call('PUBLISH','news',ARGV[1]);return(redis.call('INCR',KEYS[1]))";
@@ -103,14 +105,14 @@ export class SessionWorkload {
 
   private async send(program: Program, prefix: string, ...lines: string[]): Promise<Resp[]> {
     const replies = await program.send(...lines);
-    // The other loop's script may follow a last read whose reply is on the wire, and the read then has no record.
-    const isOvertaken = lines.at(-1)!.startsWith('GET') && replies.at(-1) === 'ABORTED';
+    // In a group, the other loop's script may follow a last read whose reply is on the wire, and may have written its key.
+    const isOvertaken = prefix === GROUP && lines.at(-1)!.startsWith('GET') && replies.at(-1) === 'ABORTED';
     for (const [i, reply] of (isOvertaken ? replies.slice(0, -1) : replies).entries())
       if (isError(reply))
         this.errors.push({
           prefix,
           code: String(reply),
-          isOvertaken: lines[i].startsWith('GET') && reply === 'ABORTED',
+          isOvertaken: /^(GET|EVAL_RO) /.test(lines[i]) && reply === 'ABORTED',
         });
     return replies;
   }
@@ -128,8 +130,10 @@ export class SessionWorkload {
       for (const text of texts) this.publishes.set(text, { by: program, reply });
     };
     const kind = this.random.pick(KINDS);
+    const isVaried = prefix === ORDINARY && this.lastName % 6 === 0;
     if (kind === 'single') singles.set(key, (await send(`INCR ${key}`))[0]);
-    else if (kind === 'script') singles.set(key, (await send(`EVAL ${INCR} 1 ${key}`))[0]);
+    else if (kind === 'script')
+      singles.set(key, (await send(`EVAL ${isVaried ? `${INCR_UNNAMED} 0` : `${INCR} 1`} ${key}`))[0]);
     else if (kind === 'push') this.pushes.set(key, (await send(`RPUSH ${prefix}list ${key}`))[0]);
     else if (kind === 'publish') published((await program.send(`EVAL ${PUBLISH} 1 ${key} ${key}`))[0], key);
     else if (kind === 'message') published((await send(`PUBLISH news ${key}`))[0], key);
@@ -143,7 +147,11 @@ export class SessionWorkload {
       const [reply] = await send(`INCR ${prefix}shared`);
       this.shared.set(prefix, [...(this.shared.get(prefix) ?? []), reply]);
     } else if (kind === 'reads') {
-      const [before, reply, after] = await send(`GET ${key}`, `INCR ${key}`, `GET ${key}`);
+      const [before, reply, after] = await send(
+        `${isVaried ? `EVAL_RO ${GET} 1` : 'GET'} ${key}`,
+        `INCR ${key}`,
+        `GET ${key}`,
+      );
       singles.set(key, reply);
       this.expect(`the read before the increment of ${key}`, before, null);
       if (!isDoubt(reply)) this.expect(`the read after the increment of ${key}`, after, reply === 1 ? '1' : null);

@@ -158,3 +158,75 @@ longTest('on five nodes, a key whose other replicas are down stays writable, and
     assert.deepEqual(await s.crashDuring(() => program.send(`INCR ${key}`)), ['INDOUBT']);
   });
 });
+
+const KEYLESS = "EVAL return(redis.call('INCR',ARGV[1])) 0";
+const DURABLE = [
+  ['write-min-nodes', '2'],
+  ['read-min-nodes', '2'],
+];
+
+for (const settings of [[], DURABLE]) {
+  const profile = settings === DURABLE ? 'durable' : 'cache';
+  for (const nodes of [3, 5])
+    for (const isReached of [true, false])
+      longTest(`a script that names no key runs once (${profile}, ${nodes} nodes, reached: ${isReached})`, () => {
+        const s = new ClientScene(nodes, [...settings, ['linearizable-keys', 'g', 'g:']]);
+        return s.play(async () => {
+          const lines = [`${KEYLESS} a`, `${KEYLESS} b`, `${KEYLESS} g:n`, "EVAL return(redis.call('GET','c')) 0"];
+          const programs = await Promise.all(lines.map(() => s.program()));
+          const work = () => Promise.all(programs.map((program, i) => program.send(lines[i])));
+          assert.deepEqual((await s.crashDuring(work, isReached ? [] : s.others)).flat(), [1, 1, 1, null]);
+          assert.deepEqual(await programs[0].send('GET a', 'GET b', 'GET g:n'), ['1', '1', '1']);
+        });
+      });
+
+  longTest(`a script aborts no read of another key, and a later write aborts no script (${profile})`, () => {
+    const s = new ClientScene(3, settings);
+    return s.play(async () => {
+      const program = await s.program(['MSET page text n 1 m 1']);
+      for (const { host } of s.others) s.network.clog(host, s.home.host);
+      const replies = await s.crashDuring(() =>
+        program.send(
+          ...['GET page', 'GET n', 'MGET m page', "EVAL return(redis.call('INCR','n')+redis.call('INCR','m')) 1 k"],
+          ...["EVAL return(redis.call('GET','n')) 1 page", 'INCR other', 'INCR n'],
+        ),
+      );
+      assert.deepEqual(replies, ['text', '1', ['1', 'text'], 4, '2', 1, 3]);
+    });
+  });
+}
+
+longTest('a script without keys that has only published is not sent again', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const program = await s.program();
+    const replies = await s.crashDuring(() => program.send("EVAL return(redis.call('PUBLISH','news',1)) 0"));
+    assert.deepEqual(replies, ['INDOUBT']);
+  });
+});
+
+longTest('a read never sees the write of a later script to a key that the script has not named', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const program = await s.program();
+    const work = () =>
+      Promise.all([program.send('GET n', 'GET other'), s.time.sleep(20).then(() => program.send(`${KEYLESS} n`))]);
+    assert.deepEqual(await s.crashDuring(work), [['ABORTED', null], [1]]);
+  });
+});
+
+longTest('a pop that has begun without a majority gets a session when the others return, and loses no item', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const worker = await s.program();
+    const { others } = s;
+    for (const machine of others) s.kill(machine);
+    await s.time.sleep(5000);
+    const popped = worker.send('BLPOP jobs 0');
+    await s.time.sleep(500);
+    for (const machine of others) await restart(s, machine);
+    await s.time.sleep(10_000);
+    await s.crashDuring(() => s.ask(s.others[0], ['RPUSH', 'jobs', 'job']));
+    assert.deepEqual(await popped, [['jobs', 'job']]);
+  });
+});

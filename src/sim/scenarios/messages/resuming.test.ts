@@ -185,6 +185,38 @@ longTest('a subscriber that stays with a node that was cut off for too long lear
   });
 });
 
+longTest('a subscriber learns of the gap if a node that was cut off for too long has acknowledged a message', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const listener = await s.program(['SUBSCRIBE news']);
+    const [cut] = s.others;
+    s.isolate(cut);
+    await publishAt(s, cut, 'lost');
+    await s.time.sleep(KEEP_MS + 1000);
+    await publishAt(s, cut, 'kept');
+    s.network.healAll();
+    await s.time.sleep(10_000);
+    await assertHeard(s, listener, ['kept'], 1);
+  });
+});
+
+for (const isBusy of [true, false])
+  longTest(`a publisher that moves keeps its order while one link is down (busy at the cut: ${isBusy})`, () => {
+    const s = new PubSubScene(3);
+    return s.play(async () => {
+      const [first, next, far] = s.machines;
+      const [listener, before, after] = [await s.wire(far), await s.wire(first), await s.wire(next)];
+      await listener.ask('SUBSCRIBE news');
+      s.network.partition([first.host], [far.host]);
+      if (isBusy) await before.ask('PUBLISH news 0');
+      await s.time.sleep(isBusy ? 400 : 15_000);
+      await before.ask('PUBLISH news 1');
+      await after.ask('PUBLISH news 2');
+      const sent = (isBusy ? [0, 1, 2] : [1, 2]).map((n) => `message news ${n}`);
+      assert.deepEqual(await listener.take(sent.length), sent);
+    });
+  });
+
 longTest('a replay and a repeated PUBLISH have only the rights of their user', () => {
   const s = new PubSubScene(3);
   return s.play(async () => {
