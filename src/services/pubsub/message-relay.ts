@@ -37,20 +37,25 @@ export interface Relayed {
   readonly name: MessageName | null;
 }
 
-/** Reads the messages of the batch in buf[start, end). */
-export function messagesOf(origin: string, buf: Buffer, start = 0, end = buf.length): Relayed[] {
+/** Reads the messages of the batch in buf[start, end). Without `wantsTexts` their channels and texts are empty. */
+export function messagesOf(origin: string, buf: Buffer, start = 0, end = buf.length, wantsTexts = true): Relayed[] {
   const r = new ByteReader(buf, start, end);
   const previous = r.u53();
   const messages: Relayed[] = [];
-  for (r.pos = start + HEADER_BYTES; !r.done;)
-    messages.push({
-      origin,
-      number: previous + r.varint(),
-      connection: r.varint(),
-      channel: r.str(),
-      message: r.str(),
-      name: readName(r),
-    });
+  const text = () => {
+    if (wantsTexts) return r.str();
+    r.skip(r.varint());
+    return '';
+  };
+  let name: MessageName | null = null;
+  for (r.pos = start + HEADER_BYTES; !r.done;) {
+    const number = previous + r.varint();
+    const connection = r.varint();
+    const channel = text();
+    const message = text();
+    name = readName(r, name);
+    messages.push({ origin, number, connection, channel, message, name });
+  }
   return messages;
 }
 
@@ -65,6 +70,7 @@ export interface RelayDeps {
   /** Schedules the server's end-of-tick work, which calls `seal`. */
   wake(): void;
   hasSubscribers(): boolean;
+  hasRemoteSubscribers(): boolean;
   /** @param at when the message was published, if it comes late. Otherwise infinite. */
   deliver(message: Relayed, at: number): void;
   /** Called when this node skips messages that its subscribers may be owed. */
@@ -96,6 +102,7 @@ export class MessageRelay {
   /** The open batch: its frame, when it was begun, its last number, and the numbers that this node has had before. */
   private readonly w = new ByteWriter();
   private open: { at: number; last: number; repeats: Set<number> | null } | null = null;
+  private lastName: MessageName | null = null;
   private readonly holdings = new Map<Peer, Holdings>();
   /** The requests under way, by origin. */
   private readonly asked = new Map<string, { link: Link; at: number }>();
@@ -141,6 +148,7 @@ export class MessageRelay {
     const { w, own } = this;
     if (this.open === null) {
       this.open = { at: this.deps.monotonic(), last: number, repeats: null };
+      this.lastName = null;
       w.u53(own.latest);
       w.u53(0);
       w.u8(0);
@@ -153,10 +161,11 @@ export class MessageRelay {
     w.varint(connection);
     w.str(channel);
     w.str(message);
-    writeName(w, name);
+    writeName(w, name, this.lastName);
+    this.lastName = name;
     if (w.pos < FULL_BATCH_BYTES) return;
     this.seal();
-    this.deps.cluster?.peers.flush();
+    if (this.deps.hasRemoteSubscribers()) this.deps.cluster?.peers.flush();
   }
 
   /** Notes a message that is not kept, because nobody could ask for it. */
@@ -214,11 +223,12 @@ export class MessageRelay {
     const [previous, last, isNamed] = [r.u53(), r.u53(), r.u8() === 1];
     if (last <= deps.kept.streams.get(origin)!.latest) return;
     const at = deps.monotonic() - (ageMs ?? 0);
-    const messages = isNamed || deps.hasSubscribers() ? messagesOf(origin, buf, start, end) : [];
+    const isHeard = deps.hasSubscribers();
+    const messages = isNamed || isHeard ? messagesOf(origin, buf, start, end, isHeard) : [];
     let repeats: Set<number> | null = null;
     for (const message of messages)
       if (message.name !== null && deps.repeats.isRepeat(message.name)) (repeats ??= new Set()).add(message.number);
-      else deps.deliver(message, ageMs === null ? Number.POSITIVE_INFINITY : at);
+      else if (isHeard) deps.deliver(message, ageMs === null ? Number.POSITIVE_INFINITY : at);
     deps.kept.add({ origin, previous, last, at, repeats }, buf, start, end);
     for (const { link, wants } of this.holdings.values())
       if (wants.has(origin)) this.sendOld(link, origin, ageMs ?? 0, buf.subarray(start, end));

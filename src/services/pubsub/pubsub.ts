@@ -81,6 +81,7 @@ export type Mark = typeof BEGIN | typeof END;
 /** In place of a connection's id, for what a node publishes itself. */
 export const NO_CONNECTION = 0;
 
+const NO_PEERS: readonly Peer[] = [];
 /** In place of a message's number, for a message that only this node delivers. */
 const NO_NUMBER = 0;
 /**
@@ -166,6 +167,8 @@ export class Channels {
   clientCount = 0;
   /** The number of the latest message that this node has published. */
   private lastNumber: number;
+  /** The connection with a session that has published last in this tick, and so waits for all peers already. */
+  private lastOfSession = NO_CONNECTION;
   private readonly order = new MessageOrder();
   private readonly localSubscribers = KINDS.map(() => new Map<string, Subscribers>());
   /** The subscribers at `sentinel-port`. They hear no published message, and no other node knows of them. */
@@ -197,6 +200,7 @@ export class Channels {
       monotonic: deps.monotonic,
       wake: deps.wake,
       hasSubscribers: () => this.clientCount > 0,
+      hasRemoteSubscribers: () => this.remote.byPeer.values().some((counts) => counts.some(({ size }) => size > 0)),
       deliver: (message, at) => this.receive(CHANNEL, message, NO_CONNECTION, at),
       onGap: () => this.resumption.onGap(),
       onCopied: (number) => {
@@ -358,7 +362,9 @@ export class Channels {
     if (cluster.hasOlderMember || this.sitePeers.size > 0) this.sendToSubscribers(CHANNEL, arrival);
     if (!hasPeers || connection === NO_CONNECTION) return;
     if (session === null && this.audience(CHANNEL, channel) === 0) return;
-    for (const peer of relay.peers()) {
+    const isExpected = session !== null && connection === this.lastOfSession;
+    if (session !== null) this.lastOfSession = connection;
+    for (const peer of isExpected ? NO_PEERS : relay.peers()) {
       // A session's client may move to another node, and its next message must not overtake this one anywhere.
       const counts = this.remote.byPeer.get(peer);
       const isAwaited = session !== null || (counts !== undefined && heardBy(counts, CHANNEL, channel) > 0);
@@ -466,6 +472,7 @@ export class Channels {
   /** Called at the end of each tick in a cluster, before the links are flushed. */
   onTickOver(): void {
     this.relay.seal();
+    this.lastOfSession = NO_CONNECTION;
     for (const waits of this.secondCopies) waits.onTickOver();
     this.deliveryAcks!.sendRequests();
   }

@@ -22,17 +22,24 @@ export const MAX_NAMES = 50_000;
 const REMEMBER_MS = 3 * KEEP_MS;
 const NAME_BYTES = 130;
 
-export function writeName(w: ByteWriter, name: MessageName | null): void {
-  w.str(name?.session ?? '');
+const [NO_NAME, SAME_SESSION, OTHER_SESSION] = [0, 1, 2];
+
+/** @param previous the name of the message before this one in its frame, whose session is not spelled out again */
+export function writeName(w: ByteWriter, name: MessageName | null, previous: MessageName | null = null): void {
+  const isSame = name?.session === previous?.session;
+  w.u8(name === null ? NO_NAME : isSame ? SAME_SESSION : OTHER_SESSION);
   if (name === null) return;
+  if (!isSame) w.str(name.session);
   w.varint(name.mark);
   w.varint(2 * name.index + Number(name.isCopy));
 }
 
-export function readName(r: ByteReader): MessageName | null {
-  const session = r.str();
-  if (session === '') return null;
-  const [mark, rest] = [r.varint(), r.varint()];
+export function readName(r: ByteReader, previous: MessageName | null = null): MessageName | null {
+  const form = r.u8();
+  if (form === NO_NAME) return null;
+  const session = form === SAME_SESSION ? previous!.session : r.str();
+  const mark = r.varint();
+  const rest = r.varint();
   return { session, mark, index: rest >>> 1, isCopy: rest % 2 === 1 };
 }
 
@@ -44,6 +51,8 @@ export class Repeats {
   private young = new Map<string, MessageName>();
   private old = new Map<string, MessageName>();
   private agedAt = 0;
+  /** The number of generations that may have a copy. Copies are rare, and looking for one is slow. */
+  private withCopies = 0;
   private readonly budget: Budget;
 
   constructor(budget: Budget) {
@@ -56,8 +65,9 @@ export class Repeats {
     const latest = this.find(session);
     const hasOriginal = latest !== undefined && (mark < latest.mark || (mark === latest.mark && index <= latest.index));
     if (isCopy && hasOriginal) return true;
-    const own = `${session} ${mark} ${index}`;
-    const hasCopy = this.find(own) !== undefined;
+    if (isCopy) this.withCopies = 2;
+    const own = this.withCopies > 0 ? `${session} ${mark} ${index}` : '';
+    const hasCopy = own !== '' && this.find(own) !== undefined;
     if (!hasOriginal) this.remember(isCopy ? own : session, name);
     return hasCopy;
   }
@@ -68,7 +78,8 @@ export class Repeats {
 
   private remember(key: string, name: MessageName): void {
     const { size } = this.young;
-    this.budget.add((this.young.set(key, name).size - size) * NAME_BYTES);
+    if (this.young.set(key, name).size === size) return;
+    this.budget.add(NAME_BYTES);
     if (this.young.size >= Math.min(MAX_NAMES, this.budget.limitBytes() / 16 / NAME_BYTES)) this.age();
   }
 
@@ -80,6 +91,7 @@ export class Repeats {
   }
 
   private age(): void {
+    this.withCopies = Math.max(0, this.withCopies - 1);
     this.budget.add(-this.old.size * NAME_BYTES);
     [this.young, this.old] = [new Map(), this.young];
   }
