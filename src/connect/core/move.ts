@@ -46,6 +46,8 @@ export function reasonToMove(
   const wouldLose = upstream.watch === 'active' || settings.isMonitor;
   const isPinned = blocker !== null || settings.subscribed > 0 || tracking.isOn;
   if (wouldLose || (isPinned && !movesTogether) || home === undefined || home === host) return null;
+  // While a member is lost, the nodes may be unable to tell what a pop has taken as it was ended.
+  if (blocker !== null && !isUncovered && [host, home].some(({ report }) => report?.lost.length)) return null;
   // Two hosts may lead to one node.
   return home.id === '' || home.id !== host.id ? 'better' : null;
 }

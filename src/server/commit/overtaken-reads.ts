@@ -64,7 +64,7 @@ export function overtakenReads(
       const reply = output.unsentReply(quorumBatch, op.start, op.end);
       if ((bytes += reply.length) > MAX_OVERTAKEN_BYTES) continue;
       reads.push({ mark: op.stamp.mark, reply });
-      checked?.push(...others);
+      for (const place of others) checked!.push(place);
     }
   }
   return reads;

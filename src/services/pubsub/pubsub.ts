@@ -65,6 +65,7 @@ type ClusterView = Pick<
   | 'ring'
   | 'self'
   | 'leases'
+  | 'deadLinks'
   | 'startupGate'
   | 'sleep'
   | 'hasOlderMember'
@@ -326,7 +327,10 @@ export class Channels {
   /** How many clients would receive a message. */
   audience(kind: Kind, channel: string): number {
     let n = this.countHere(kind, channel);
-    for (const [peer, counts] of this.remote.byPeer) if (peer.link !== null) n += heardBy(counts, kind, channel);
+    // A third node passes the kept messages on where only the link is down.
+    for (const [peer, counts] of this.remote.byPeer)
+      if (peer.link !== null || (kind === CHANNEL && this.cluster!.deadLinks.relayTo(peer.id) !== undefined))
+        n += heardBy(counts, kind, channel);
     return n;
   }
 

@@ -230,3 +230,37 @@ longTest('a pop that has begun without a majority gets a session when the others
     assert.deepEqual(await popped, [['jobs', 'job']]);
   });
 });
+
+longTest('a blocked pop follows the preferred node only when no member is lost', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const worker = await s.program();
+    const lead = s.home;
+    const blockedAt = () =>
+      s.machines.filter(({ server }) =>
+        [...(server?.clients.values() ?? [])].some(({ suspension }) => suspension.blockId !== 0),
+      );
+    s.kill(lead);
+    const popped = worker.send('BLPOP jobs 0');
+    await s.time.sleep(5000);
+    const [interim] = blockedAt();
+    const dead = s.machines.find((machine) => machine !== lead && machine !== interim)!;
+    await restart(s, lead);
+    await s.time.sleep(3000);
+    s.kill(dead);
+    await s.time.sleep(40_000);
+    assert.deepEqual(
+      blockedAt().map(({ host }) => host),
+      [interim.host],
+    );
+    assert.equal(s.backend.health.findings.preferred?.address.host, lead.host);
+    await restart(s, dead);
+    await s.time.sleep(40_000);
+    assert.deepEqual(
+      blockedAt().map(({ host }) => host),
+      [lead.host],
+    );
+    await s.ask(lead, ['RPUSH', 'jobs', 'job']);
+    assert.deepEqual(await popped, [['jobs', 'job']]);
+  });
+});

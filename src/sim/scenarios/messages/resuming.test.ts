@@ -210,7 +210,7 @@ for (const isBusy of [true, false])
       s.network.partition([first.host], [far.host]);
       if (isBusy) await before.ask('PUBLISH news 0');
       await s.time.sleep(isBusy ? 400 : 15_000);
-      await before.ask('PUBLISH news 1');
+      assert.equal(await before.ask('PUBLISH news 1'), '1');
       await after.ask('PUBLISH news 2');
       const sent = (isBusy ? [0, 1, 2] : [1, 2]).map((n) => `message news ${n}`);
       assert.deepEqual(await listener.take(sent.length), sent);
