@@ -312,7 +312,7 @@ longTest('a forwarded write stands although nobody has taken it: what its client
     scene({ nodes: 3, partitions: 1 }, 'r0', async (s, machines) => {
       const [first, , third] = machines;
       await s.until('it need not ask for keys first', () => s.parts(first).readiness.isInSync(0));
-      await s.until('all have started', () => machines.every((m) => !s.parts(m).readiness.isStarting));
+      await s.sleep(1000);
       await ranTwice(s, machines, () => s.ask(third, 'setnx', ['SET', 'r0', 'v', 'NX']));
       await s.sleep(100);
       await s.ask(third, 'del', ['DEL', 'r0']);
