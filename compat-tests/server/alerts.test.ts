@@ -192,15 +192,24 @@ const TROUBLES: readonly Trouble[] = [
       const disk = smallDisk(t, 32);
       const directories = [temporaryDirectory(t), temporaryDirectory(t), join(disk, 'data')];
       const nodes = await Promise.all(directories.map((directory, i) => embed(t, directory, memberOf(ports, i))));
-      const [node, , full] = nodes;
+      const [healthy, full] = [nodes.slice(0, 2), nodes[2]];
       await formed(nodes);
-      const calm = await look(node);
+      const calms = await Promise.all(healthy.map(look));
       fillTo(disk, 1);
+      let [node] = healthy;
       let round = 0;
       const write = (count: number, value?: string) => async () => {
         await writeKeys(node, `round${round++}:`, count, value);
       };
       await lookUntil(full, 'gramme_disk_refuses', (refuses) => refuses === 1, write(10, 'v'.repeat(50_000)));
+      // The hints are with the node that coordinates, which may be either.
+      node = await eventually(async () => {
+        await write(1000)();
+        const held = (await Promise.all(healthy.map(look))).map((seen) => sumOf(seen, 'gramme_hints_held'));
+        assert.ok(Math.max(...held) > 500, `the nodes hold ${held} hints`);
+        return healthy[held.indexOf(Math.max(...held))];
+      });
+      const calm = calms[healthy.indexOf(node)];
       const before = await lookUntil(node, 'gramme_hints_held', (hints) => hints > 1000, write(1000));
       await lookUntil(node, 'gramme_hints_held', (hints) => hints > sumOf(before, 'gramme_hints_held'), write(200));
       const busy = await lookUntil(node, 'gramme_background_share', (share) => share <= 0.2, write(50));
