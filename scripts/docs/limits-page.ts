@@ -459,7 +459,7 @@ const sessions = () => [
     ['fences of lost sessions', `${count(fences.MAX_SESSION_FENCES)}, for ${time(fences.SESSION_FENCE_MS)}`],
     ["a connection's unanswered requests", size(resolution.MAX_RESOLVED_BYTES)],
     ['the wait for an answer about them', time(resolution.PATIENCE_MS)],
-    ['the replies of reads that travel with a write to their key', size(MAX_OVERTAKEN_BYTES)],
+    ['the replies of earlier reads that travel with a write', size(MAX_OVERTAKEN_BYTES)],
   ]),
   paragraph(`Each node keeps the messages of \`PUBLISH\` for ${time(KEEP_MS)}, up to ${size(MAX_KEPT_BYTES.usual)}. They count
     against the memory for the state of connections, and take at most a quarter of it. A subscriber that has missed an older

@@ -3,6 +3,8 @@
  * Such a read can't run again after a failure, because it would see the write. So its reply travels in the write's record
  * (`server/forwarding/backup-reply`). The replicas that accept the write thereby confirm what the read has seen, for which
  * they also check the read's other keys. A script may have read any key, so every write overtakes it.
+ *
+ * The record of a script also lists the keys that it has written, so that the reads of other keys can run again.
  */
 import { hash32 } from '../../base/hash.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
