@@ -154,7 +154,9 @@ longTest(
       metrics: true,
       directives: { 'cluster-partitions': 64, 'cluster-zone': zone },
     });
-    const [first, second, third] = cluster.nodes;
+    // The first node must forward its commands, so it is not the lead.
+    const second = await cluster.preferredLead();
+    const [first, third] = cluster.nodes.filter((node) => node !== second);
     const calm = () =>
       eventually(async () => {
         const rings = await Promise.all(cluster.nodes.map((m) => ringOf(m.pages)));
