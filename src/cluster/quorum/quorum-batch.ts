@@ -85,6 +85,8 @@ export class QuorumBatch {
   hasEffects = false;
   /** The replica sets for which a client's `TIMEOUT` has passed. The batch no longer waits for their peers. */
   expiredSets: ReplicaSet[] | null = null;
+  /** The replica sets that had missed their quorum when the batch was decided. */
+  missedSets: ReplicaSet[] | null = null;
   /** The spare replicas to which reads were hedged because a target was late. */
   hedges: Peer[] | null = null;
   /** The refusals of writes, until it is decided whether those writes are committed or undone. */

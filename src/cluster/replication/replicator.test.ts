@@ -72,7 +72,7 @@ class World {
       publishEffects: () => {},
       onQuorumBatchDone: (t) => this.told.push(`done ${t.n}`),
       onWaitOver: () => {},
-      onTooFewCopies: (t) => this.told.push(`failed ${t.n}`),
+      onTooFewCopies: (t) => this.told.push(`failed ${t.n}`) > 0,
       onReplicaDiffers() {},
       onReplicaUndecided() {},
       replicaSetsOf: (_, op) => this.replicaSets.get(op) ?? null,

@@ -2,7 +2,7 @@
  * Implements `DYNAMO PROBE`, which the package's client sends to a few nodes several times a second (`connect/health`). The
  * reply is also the notice of a clean stop, since a stopping node serves for a few more seconds at most.
  */
-import { reachesMajority } from '../../services/failover/standing.ts';
+import { mayBeCutOff, reachesMajority } from '../../services/failover/standing.ts';
 import { whyNotWritable } from '../../services/writability.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { replyValue } from '../core/reply-values.ts';
@@ -13,7 +13,11 @@ function probe({ server, out }: CommandContext): void {
   const cluster = clusterOf(server);
   const members = cluster?.ring.members ?? [];
   // After a start or a stall, a node knows nothing about its peers.
-  const hasMajority = cluster !== null && !cluster.readiness.isStarting && reachesMajority(cluster);
+  const hasMajority =
+    cluster !== null &&
+    !cluster.readiness.isStarting &&
+    reachesMajority(cluster) &&
+    !mayBeCutOff(cluster, server.clock.monotonic());
   replyValue(out, {
     id: server.nodeId,
     fit: whyNotWritable(server) === null ? 1 : 0,

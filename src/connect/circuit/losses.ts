@@ -151,7 +151,9 @@ export class Losses {
   /** Answers those requests of a lost upstream connection that are not sent again. */
   private answer(sent: readonly Request[], verdicts: Loss['verdicts'], isSettled: boolean): void {
     const { queue, settings, options, ports, front, output, receiver, life } = this.circuit;
-    const { doubts, cut } = settle(sent, { verdicts, isSettled, resends: options.resends, hasEnded: life.hasEnded });
+    const lackedSession = options.sessions && this.lostHost!.hasSuspendedSessions;
+    const loss = { verdicts, isSettled, resends: options.resends, hasEnded: life.hasEnded, lackedSession };
+    const { doubts, cut } = settle(sent, loss);
     const tooLarge = settings.transaction?.queued === null ? settings.transaction : null;
     for (const lost of [cut, tooLarge]) if (lost !== null) loseTransaction(lost, queue.all());
     if (doubts > 0) ports.soon(() => front.onDoubts?.(doubts));

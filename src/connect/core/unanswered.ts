@@ -21,6 +21,8 @@ export interface Loss {
   readonly resends: boolean;
   /** True if the program has closed, and so waits for no item any more. */
   readonly hasEnded: boolean;
+  /** True if the program wants sessions, and the node had none to give because it lacked a majority. */
+  readonly lackedSession: boolean;
 }
 
 function mayHaveWritten({ isLocal, kind, transaction, answer }: Request): boolean {
@@ -35,13 +37,14 @@ export const mayHaveRun = (request: Request) =>
   mayHaveWritten(request) || (!request.isLocal && request.kind === 'blocking' && request.transaction === null);
 
 /**
- * Returns true if the request is not sent again without a verdict. Without a session a blocking pop is, as it would be by
- * any library, because nearly all of them have only waited.
+ * Returns true if the request is not sent again without a verdict. Where sessions are off or unknown, a blocking pop is,
+ * as it would be by any library, because nearly all of them have only waited.
  */
-function needsVerdict(request: Request, { hasEnded }: Loss): boolean {
+function needsVerdict(request: Request, { hasEnded, lackedSession }: Loss): boolean {
   const { name, sending } = request;
   if (mayHaveWritten(request)) return true;
-  return mayHaveRun(request) && name !== 'xread' && !hasEnded && sending !== null && coversPops(sending.session);
+  if (!mayHaveRun(request) || name === 'xread' || hasEnded || sending === null) return false;
+  return lackedSession || coversPops(sending.session);
 }
 
 /** Returns true if neither this request nor any before it may be sent again. */

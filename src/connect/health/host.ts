@@ -33,6 +33,8 @@ export class Host implements Known, ProbeListener {
   isServing = false;
   silentMs = 0;
   unfitMs = 0;
+  /** True if the node has last reported that it offers no session while it lacks a majority. It outlasts the probe. */
+  hasSuspendedSessions = false;
   /** The number of upstream connections to this host. */
   upstreams = 0;
   readonly dials: Dials;
@@ -115,6 +117,7 @@ export class Host implements Known, ProbeListener {
     this.report = report;
     this.id = report?.id ?? this.id;
     this.isServing = isServing;
+    this.hasSuspendedSessions = report?.sessions === 0 && !report.hasMajority && report.lost.length > 0;
     if (this.isPending && isServing) this.dials.onSuccess();
     this.isPending = this.isInQuestion = false;
     this.silentMs = this.owedMs = 0;

@@ -131,15 +131,23 @@ export class ReplicaAcks implements QuorumBatchOwner {
     return this.store.placeOf(this.store.keys.databases[db], key);
   }
 
-  /** Replaces the replies of a replica set's operations with an error, because too few of its nodes have responded. */
-  onTooFewCopies(quorumBatch: QuorumBatch, replicaSet: ReplicaSet): void {
+  /**
+   * Replaces the replies of a replica set's operations with an error, because too few of its nodes have responded. A
+   * read that the replicas have confirmed stays valid, even if they fail before they have stored the rest of its frame.
+   */
+  onTooFewCopies(quorumBatch: QuorumBatch, replicaSet: ReplicaSet): boolean {
+    const areReadsConfirmed = !quorumBatch.missedSets?.includes(replicaSet);
+    let hasFailed = false;
     for (const op of operationsOf(quorumBatch)) {
       if (op?.state !== WAITING || (op.end <= op.start && op.lateReply === null)) continue;
       if (op.replicaSet !== replicaSet && !op.replicaSets?.includes(replicaSet)) continue;
+      if (areReadsConfirmed && !isWrite(op)) continue;
       const placeholder = this.rollbacks.replaceReply(quorumBatch, op);
       transition(op, FAILED);
+      hasFailed = true;
       if (placeholder !== null) this.output.fill(placeholder, isWrite(op) ? NO_REPLICAS : NO_REPLICAS_TO_READ);
     }
+    return hasFailed;
   }
 
   /**

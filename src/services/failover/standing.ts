@@ -2,6 +2,7 @@
  * Answers the questions that decide where clients belong: whether this node reaches a majority, whether it can write,
  * and which node takes over another node's clients. The functions only read this node's view of its cluster.
  */
+import { HEARTBEAT_MS } from '../../cluster/bus/failure-detector.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { groupStatuses } from '../../cluster/group-status.ts';
 import { lacksHomes } from '../../cluster/replication/routes.ts';
@@ -16,6 +17,16 @@ function areMajority({ ring }: ClusterView, counts: (id: string) => boolean): bo
 /** Returns true if more than half of the members are healthy, counting this node. */
 export function reachesMajority(cluster: ClusterView): boolean {
   return areMajority(cluster, (id) => cluster.peers.isHealthy(id));
+}
+
+/**
+ * Returns true if this node has lost a member, and has not heard from any other for two heartbeats. A node that is cut off
+ * suspects its peers one after the other, and must not blame the first of them meanwhile.
+ */
+export function mayBeCutOff({ ring, peers }: ClusterView, now: number): boolean {
+  const hasJustSpoken = (id: string) => now - (peers.detector.heardAt(id) ?? 0) <= 2 * HEARTBEAT_MS;
+  const healthy = ring.members.filter((id) => peers.isHealthy(id));
+  return healthy.length < ring.members.length && !healthy.some((id) => id !== peers.self && hasJustSpoken(id));
 }
 
 /** Returns true if more than half of the members are unreachable without having announced a stop. */

@@ -1,8 +1,10 @@
 // @isolation simulated
 /** What the commands of `connect` and the proxy get when a node fails under the server's defaults. */
 import assert from 'node:assert/strict';
+import { HEARTBEAT_MS } from '../../../cluster/bus/failure-detector.ts';
 import { REMEMBER_MS } from '../../../cluster/replication/reply-cache.ts';
 import { EVERYTHING, MAX_RECORDED_BYTES } from '../../../session/stamp.ts';
+import type { Machine } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
 import { restart } from '../../processes.ts';
 import { ClientScene } from '../../scenes/client-scene.ts';
@@ -262,5 +264,56 @@ longTest('a blocked pop follows the preferred node only when no member is lost',
     );
     await s.ask(lead, ['RPUSH', 'jobs', 'job']);
     assert.deepEqual(await popped, [['jobs', 'job']]);
+  });
+});
+
+longTest('a pop that has begun without a majority gets an error if its node dies too', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const worker = await s.program();
+    const { home, others } = s;
+    for (const machine of others) s.kill(machine);
+    await s.time.sleep(5000);
+    const popped = worker.send('BLPOP jobs 5');
+    await s.time.sleep(500);
+    await s.crashDuring(() => s.ask(home, ['RPUSH', 'jobs', 'job']));
+    for (const machine of s.machines) await restart(s, machine);
+    assert.deepEqual(await popped, ['INDOUBT']);
+  });
+});
+
+for (const place of [0, 1])
+  longTest(`a read stays valid if replica ${place} confirms it, and vanishes before it has stored a write`, () => {
+    const s = new ClientScene(3, [...DURABLE, ['appendfsync', 'always']]);
+    return s.play(async () => {
+      const program = await s.program(['SET n 1']);
+      const replica = s.others[place];
+      replica.disk.hang = { parts: ['journal'], onlySyncs: true };
+      const replies = program.send('INCR n', 'GET n');
+      await s.time.sleep(50);
+      s.isolate(replica);
+      assert.deepEqual(await replies, [2, '2']);
+      replica.disk.endHang();
+    });
+  });
+
+longTest('a node that is cut off never claims a majority while it reports a healthy peer as lost', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const [cut, first, second] = s.machines;
+    const { peers } = cut.server!.routing!.cluster;
+    // The silence of one peer begins earlier, as it does if the heartbeats are out of step.
+    s.network.cut(first.host, cut.host);
+    await s.time.sleep(HEARTBEAT_MS);
+    s.isolate(cut);
+    while (peers.isHealthy(first.server!.nodeId)) await s.time.sleep(1);
+    assert.ok(peers.isHealthy(second.server!.nodeId));
+    const majorityOf = async (machine: Machine) => {
+      const { reply } = (await s.ask(machine, ['DYNAMO', 'PROBE'])) as { reply: unknown[] };
+      return reply[reply.indexOf('majority') + 1];
+    };
+    assert.equal(await majorityOf(cut), 0);
+    await s.time.sleep(2000);
+    for (let i = 0; i < 50; i++, await s.time.sleep(13)) assert.equal(await majorityOf(first), 1);
   });
 });
