@@ -7,7 +7,8 @@
  * (`delivery-acks.ts`). A message is sent only after the publisher's earlier writes are committed, so a subscriber can
  * read a write that it is notified of.
  *
- * A subscription begins at once at its own node. Its confirmation waits until the other nodes know of it.
+ * A subscription begins at once at its own node. Its confirmation waits until the other nodes know of it
+ * (`count-exchange.ts`).
  *
  * All messages of a connection are sent from the node that it is connected to, wherever its commands have run
  * (`server/forwarding/sender.ts`), so they arrive in order. Messages of commands that wrote the same key are ordered at
@@ -18,19 +19,18 @@
  * that has lost its node gets what it has missed (`resumption.ts`).
  */
 
-import { ByteReader, ByteWriter, writeList } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { globMatch } from '../../base/glob.ts';
 import { sumOf } from '../../base/lists.ts';
 import { PUBLISHED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { TELL_SUBSCRIBERS } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
 import type { Config } from '../../config/config.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Client } from '../../session/client.ts';
 import type { ConnectionMemory } from '../../session/connection-memory.ts';
-import { OutputGate } from '../../session/output-gate.ts';
+import type { OutputGate } from '../../session/output-gate.ts';
 import { isTooSlow } from '../../session/output-limit.ts';
 import { EVERYTHING, type Stamp } from '../../session/stamp.ts';
 import {
@@ -45,6 +45,7 @@ import {
 import { WINDOW_BYTES } from '../../sites/feed-sender.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { Announcer } from './announcer.ts';
+import { CountExchange } from './count-exchange.ts';
 import { DELIVERY_MS, DeliveryAcks } from './delivery-acks.ts';
 import { KeptMessages } from './kept-messages.ts';
 import { idPush, Message, writeMessage } from './message-forms.ts';
@@ -90,14 +91,6 @@ const NO_NUMBER = 0;
  * messages in each ms, so the numbers rise across restarts.
  */
 const NUMBERS_PER_MS = 1000;
-
-/** A peer that does not confirm a subscription within this time is not waited for, in ms. */
-const CONFIRM_MS = 1000;
-/**
- * The subscribers of an unresponsive node stay listed for this long, in ms, because the node may only be stalled. Redis
- * waits equally long for a client whose machine has vanished (`tcp-keepalive`).
- */
-const SILENT_MS = 300_000;
 
 /**
  * A message counts as this many bytes more when the links are flushed within a tick. A peer then delivers the first
@@ -175,11 +168,8 @@ export class Channels {
   /** The subscribers at `sentinel-port`. They hear no published message, and no other node knows of them. */
   private readonly sentinelListeners = new Set<Client>();
   private readonly remote: RemoteSubscribers;
+  private readonly countExchange: CountExchange;
   private readonly programWrites: ProgramWrites;
-  /** The channels and patterns whose new subscriber counts have not been sent to the other nodes yet. */
-  private readonly changedNames: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
-  /** The gate that opens when the other nodes know the counts of `changedNames`. Null if there are none. */
-  private countsKnown: OutputGate | null = null;
   private readonly w = ByteWriter.scratch(1024);
   private readonly cluster: ClusterView | null;
   /** The linked nodes of other sites. */
@@ -193,6 +183,13 @@ export class Channels {
     this.lastNumber = Math.floor(deps.startedMs) * NUMBERS_PER_MS;
     this.remote = new RemoteSubscribers((kind, name) => this.localSubscribers[kind].has(name), deps.memory);
     this.programWrites = new ProgramWrites(this, deps);
+    this.countExchange = new CountExchange({
+      ...{ cluster, sites, sitePeers: this.sitePeers, remote: this.remote, timers: deps.timers },
+      monotonic: deps.monotonic,
+      namesHere: (kind) => this.localSubscribers[kind].keys(),
+      countHere: (kind, name) => countOf(this.localSubscribers[kind].get(name)),
+      onRemoteChange: () => this.programWrites.updateListening(),
+    });
     this.announcer = cluster && new Announcer(cluster, this.order, () => this.commandTime);
     const kept = new KeptMessages(deps.memory.budget);
     const repeats = (this.repeats = new Repeats(deps.memory.budget));
@@ -222,7 +219,7 @@ export class Channels {
 
   /** Throws `-OOM` if the client may not subscribe to these names too. */
   mustFit(client: Client, kind: Kind, names: readonly string[]): void {
-    this.forgetAbsentPeers();
+    this.countExchange.forgetAbsentPeers();
     let bytes = 0;
     for (const name of names) if (!client.subscriptions?.names[kind].has(name)) bytes += bytesOf(name);
     this.deps.memory.mustFit(client, bytes);
@@ -249,7 +246,7 @@ export class Channels {
       this.remote.onChangeHere(kind, name);
     } else this.localSubscribers[kind].set(name, (clients instanceof Set ? clients : new Set([clients])).add(client));
     if (name === PROGRAM_WRITES) this.programWrites.updateListening();
-    return this.announceCount(kind, name);
+    return this.countExchange.announce(kind, name);
   }
 
   unsubscribe(client: Client, kind: Kind, name: string): void {
@@ -269,7 +266,7 @@ export class Channels {
       this.localSubscribers[kind].delete(name);
       this.remote.onChangeHere(kind, name);
     }
-    this.announceCount(kind, name);
+    this.countExchange.announce(kind, name);
   }
 
   /** Ends the sharded subscriptions of the channels that pass a test, and tells their clients. */
@@ -602,28 +599,15 @@ export class Channels {
    * they count only for a client that has asked for that, because Redis Cluster clients query each node.
    */
   private countsOthers({ wantsWholeCluster }: Client): boolean {
-    this.forgetAbsentPeers();
+    this.countExchange.forgetAbsentPeers();
     return wantsWholeCluster || !this.deps.config.bool('cluster-enabled');
-  }
-
-  /** A peer that returns later has a new link, and so reports all its subscribers again. */
-  private forgetAbsentPeers(): void {
-    for (const peer of this.remote.byPeer.keys()) if (!this.mayBeThere(peer)) this.remote.forget(peer);
-  }
-
-  /** Returns true if the peer may still have the subscribers that it has reported. */
-  private mayBeThere(peer: Peer): boolean {
-    if (peer.link !== null) return true;
-    const { peers, ring } = this.cluster!;
-    if (peer.isGone || !ring.isMember(peer.id)) return false;
-    return this.deps.monotonic() - (peers.detector.heardAt(peer.id) ?? 0) < SILENT_MS;
   }
 
   // ------------------------------------------------------------------ other nodes
 
   private listenTo({ messages, rpc }: Pick<ClusterView, 'messages' | 'rpc'>): void {
     messages.onInPlace(PUBLISHED, (peer, buf, start, end) => this.onPublished(peer, new ByteReader(buf, start, end)));
-    rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
+    this.countExchange.listenTo(rpc);
   }
 
   /**
@@ -659,62 +643,10 @@ export class Channels {
     if (kind <= END) this.publish(kind as Kind | Mark, channel, message, source);
   }
 
-  /** Sends a name's subscriber count to all nodes at the end of the tick, together with the other changed counts. */
-  private announceCount(kind: Kind, name: string): OutputGate | null {
-    if (this.cluster === null || (this.cluster.status.isAlone && this.sitePeers.size === 0)) return null;
-    this.changedNames[kind].add(name);
-    if (this.countsKnown === null) {
-      this.countsKnown = new OutputGate();
-      this.deps.timers.endOfTick(() => this.sendChangedCounts());
-    }
-    return this.cluster.status.isAlone ? null : this.countsKnown;
-  }
-
-  /** A suspected peer is sent the counts too, because it may still be publishing. Nothing waits for its response. */
-  private sendChangedCounts(): void {
-    const gate = this.countsKnown!;
-    this.countsKnown = null;
-    const names = this.changedNames.map((set) => [...set]);
-    for (const set of this.changedNames) set.clear();
-    for (const peer of this.sitePeers) void this.sendCounts(peer, names, false);
-    const responses: Promise<unknown>[] = [];
-    for (const peer of this.cluster!.peers.byId.values()) {
-      if (!peer.mayAnswer) continue;
-      const response = this.sendCounts(peer, names, false);
-      if (peer.state === 'alive') responses.push(response);
-    }
-    // Each new link carries all counts (`onPeerBack`), ahead of the requests that the startup gate waits for.
-    const { startupGate } = this.cluster!;
-    if (startupGate.awaitsFirstLinks)
-      responses.push(Promise.race([startupGate.opened, this.cluster!.sleep(CONFIRM_MS)]));
-    void Promise.all(responses).then(() => gate.open());
-  }
-
-  /** Sends all subscriber counts, even if there are none, to a peer that has a new link or is reachable again. */
+  /** Tells a peer of this node's messages and subscribers, because it has a new link or is reachable again. */
   onPeerBack(peer: Peer): void {
     if (!this.sitePeers.has(peer)) this.relay.onPeerBack(peer);
-    const names = this.localSubscribers.map((map) => [...map.keys()]);
-    void this.sendCounts(peer, names, true);
-  }
-
-  private sendCounts(peer: Peer, names: readonly (readonly string[])[], whole: boolean): Promise<unknown> {
-    const fill = (w: ByteWriter) => {
-      w.u8(whole ? 1 : 0);
-      for (const kind of KINDS)
-        writeList(w, names[kind], (name) => {
-          w.str(name);
-          w.varint(countOf(this.localSubscribers[kind].get(name)));
-        });
-    };
-    const { rpc } = this.sitePeers.has(peer) ? this.deps.sites!.bus : this.cluster!;
-    // A failure is ignored, because the peer gets all counts when it is reachable again.
-    return rpc.call(peer, TELL_SUBSCRIBERS, fill, CONFIRM_MS).catch(() => {});
-  }
-
-  private onCounts(peer: Peer, r: ByteReader): void {
-    if (r.u8() === 1) this.remote.forget(peer);
-    for (const kind of KINDS) for (let n = r.varint(); n > 0; n--) this.remote.set(peer, kind, r.str(), r.varint());
-    this.programWrites.updateListening();
+    this.countExchange.sendAll(peer);
   }
 }
 
