@@ -7,13 +7,14 @@
  */
 import type { Budget } from '../../base/budget.ts';
 import { tunable } from '../../base/tunable.ts';
+import { ByteQueue } from './byte-queue.ts';
 
 /** A message is kept for this many ms, unless the memory is full. */
 export const KEEP_MS = 20_000;
 export const MAX_KEPT_BYTES = tunable('kept-message-bytes', 16 * 1024 * 1024, 2048);
 /** The messages take at most this share of the memory for the state of connections. */
 const SHARE = 1 / 4;
-/** What a batch takes beside its text, in bytes. */
+/** What a batch takes beside its frame, in bytes. */
 const BATCH_BYTES = 150;
 
 export interface Batch {
@@ -23,8 +24,9 @@ export interface Batch {
   readonly last: number;
   /** When it was published, in monotonic ms. */
   readonly at: number;
-  /** The frame, in latin1 (`message-relay.ts`). */
-  readonly text: string;
+  /** The position of the frame (`message-relay.ts`) in the queue of frames, and its length in bytes. */
+  readonly position: number;
+  readonly length: number;
   /** The numbers of the messages that this node has had before (`repeats.ts`), or null. */
   readonly repeats: ReadonlySet<number> | null;
 }
@@ -49,6 +51,7 @@ export class KeptMessages {
   /** The batches in the order of their arrival. The first `dropped` of them are gone. */
   private batches: (Batch | null)[] = [];
   private dropped = 0;
+  private readonly frames = new ByteQueue();
   private bytes = 0;
   private readonly budget: Budget;
 
@@ -66,7 +69,7 @@ export class KeptMessages {
   }
 
   /** Adds the next batch of its origin, whose frame is buf[start, end). */
-  add(batch: Omit<Batch, 'text'>, buf: Buffer, start: number, end: number): void {
+  add(batch: Omit<Batch, 'position' | 'length'>, buf: Buffer, start: number, end: number): void {
     const { origin, previous, last, at, repeats } = batch;
     const { maxBytes } = this;
     const bytes = BATCH_BYTES + end - start;
@@ -77,8 +80,14 @@ export class KeptMessages {
       return;
     }
     while (MAX_KEPT_BYTES.countIf(this.bytes + bytes > maxBytes)) this.dropOldest(true);
-    this.batches.push({ origin, previous, last, at, text: buf.latin1Slice(start, end), repeats });
+    const position = this.frames.append(buf, start, end);
+    this.batches.push({ origin, previous, last, at, position, length: end - start, repeats });
     this.count(bytes);
+  }
+
+  /** Returns a copy of a batch's frame. The batch must still be kept. */
+  frameOf({ position, length }: Batch): Buffer {
+    return this.frames.read(position, length);
   }
 
   /** Notes that this node lacks the message of an origin with this number. */
@@ -100,10 +109,11 @@ export class KeptMessages {
   }
 
   private dropOldest(isOwed: boolean): void {
-    const { origin, last, text } = this.batches[this.dropped]!;
+    const { origin, last, position, length } = this.batches[this.dropped]!;
     this.batches[this.dropped++] = null;
     if (2 * this.dropped > this.batches.length) [this.batches, this.dropped] = [this.batches.slice(this.dropped), 0];
-    this.count(-BATCH_BYTES - text.length);
+    this.frames.dropUpTo(position + length);
+    this.count(-BATCH_BYTES - length);
     this.lose(origin, last, isOwed);
   }
 

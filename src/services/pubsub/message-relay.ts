@@ -17,8 +17,9 @@ import type { Link } from '../../cluster/bus/link.ts';
 import { ASK_MESSAGES, MESSAGES, MESSAGES_HELD, OLD_MESSAGES } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { BatchReader, type Relayed } from './batch-reader.ts';
 import type { KeptMessages, Stream } from './kept-messages.ts';
-import { type MessageName, type Repeats, readName, writeName } from './repeats.ts';
+import { type MessageName, type Repeats, writeName } from './repeats.ts';
 
 /** A node tells its peers what it has at this interval in ms, if that has changed. It asks after twice that time. */
 const TELL_MS = 100;
@@ -27,37 +28,6 @@ const ASK_MS = 1000;
 /** A batch of this many bytes leaves within its tick, so that a peer delivers it while this node publishes the rest. */
 const FULL_BATCH_BYTES = 16 * 1024;
 const [LAST_AT, NAMED_AT, HEADER_BYTES] = [7, 14, 15];
-
-export interface Relayed {
-  readonly origin: string;
-  readonly number: number;
-  readonly connection: number;
-  readonly channel: string;
-  readonly message: string;
-  readonly name: MessageName | null;
-}
-
-/** Reads the messages of the batch in buf[start, end). Without `wantsTexts` their channels and texts are empty. */
-export function messagesOf(origin: string, buf: Buffer, start = 0, end = buf.length, wantsTexts = true): Relayed[] {
-  const r = new ByteReader(buf, start, end);
-  const previous = r.u53();
-  const messages: Relayed[] = [];
-  const text = () => {
-    if (wantsTexts) return r.str();
-    r.skip(r.varint());
-    return '';
-  };
-  let name: MessageName | null = null;
-  for (r.pos = start + HEADER_BYTES; !r.done;) {
-    const number = previous + r.varint();
-    const connection = r.varint();
-    const channel = text();
-    const message = text();
-    name = readName(r, name);
-    messages.push({ origin, number, connection, channel, message, name });
-  }
-  return messages;
-}
 
 export interface RelayDeps {
   readonly cluster: Pick<Cluster, 'messages' | 'peers' | 'ring'> | null;
@@ -102,7 +72,8 @@ export class MessageRelay {
   /** The open batch: its frame, when it was begun, its last number, and the numbers that this node has had before. */
   private readonly w = new ByteWriter();
   private open: { at: number; last: number; repeats: Set<number> | null } | null = null;
-  private lastName: MessageName | null = null;
+  /** The session of the open batch's last message, or null if that message has no name. */
+  private lastSession: string | null = null;
   private readonly holdings = new Map<Peer, Holdings>();
   /** The requests under way, by origin. */
   private readonly asked = new Map<string, { link: Link; at: number }>();
@@ -148,7 +119,7 @@ export class MessageRelay {
     const { w, own } = this;
     if (this.open === null) {
       this.open = { at: this.deps.monotonic(), last: number, repeats: null };
-      this.lastName = null;
+      this.lastSession = null;
       w.u53(own.latest);
       w.u53(0);
       w.u8(0);
@@ -161,8 +132,8 @@ export class MessageRelay {
     w.varint(connection);
     w.str(channel);
     w.str(message);
-    writeName(w, name, this.lastName);
-    this.lastName = name;
+    writeName(w, name, this.lastSession);
+    this.lastSession = name === null ? null : name.session;
     if (w.pos < FULL_BATCH_BYTES) return;
     this.seal();
     if (this.deps.hasRemoteSubscribers()) this.deps.cluster?.peers.flush();
@@ -181,7 +152,8 @@ export class MessageRelay {
     this.open = null;
     putU53(w.buf, LAST_AT, open.last);
     for (const { link } of this.peers()) link?.send(MESSAGES, w.buf, 0, w.pos);
-    deps.kept.add({ origin: deps.self, previous: own.latest, ...open }, w.buf, 0, w.pos);
+    const { last, at, repeats } = open;
+    deps.kept.add({ origin: deps.self, previous: own.latest, last, at, repeats }, w.buf, 0, w.pos);
     w.clear();
   }
 
@@ -219,16 +191,18 @@ export class MessageRelay {
   /** Delivers and keeps a batch, unless this node has it. @param ageMs null if the batch comes straight from its origin */
   private take(origin: string, ageMs: number | null, buf: Buffer, start: number, end: number): void {
     const { deps } = this;
-    const r = new ByteReader(buf, start, end);
-    const [previous, last, isNamed] = [r.u53(), r.u53(), r.u8() === 1];
+    const batch = new BatchReader(buf, start, end);
+    const { previous, last, isNamed } = batch;
     if (last <= deps.kept.streams.get(origin)!.latest) return;
     const at = deps.monotonic() - (ageMs ?? 0);
     const isHeard = deps.hasSubscribers();
-    const messages = isNamed || isHeard ? messagesOf(origin, buf, start, end, isHeard) : [];
+    const lateAt = ageMs === null ? Number.POSITIVE_INFINITY : at;
     let repeats: Set<number> | null = null;
-    for (const message of messages)
-      if (message.name !== null && deps.repeats.isRepeat(message.name)) (repeats ??= new Set()).add(message.number);
-      else if (isHeard) deps.deliver(message, ageMs === null ? Number.POSITIVE_INFINITY : at);
+    while ((isNamed || isHeard) && batch.next()) {
+      const { name } = batch;
+      if (name !== null && deps.repeats.isRepeat(name)) (repeats ??= new Set()).add(batch.number);
+      else if (isHeard) deps.deliver(batch.message(origin), lateAt);
+    }
     deps.kept.add({ origin, previous, last, at, repeats }, buf, start, end);
     for (const { link, wants } of this.holdings.values())
       if (wants.has(origin)) this.sendOld(link, origin, ageMs ?? 0, buf.subarray(start, end));
@@ -315,8 +289,8 @@ export class MessageRelay {
     if (r.done || !kept.streams.has(origin)) return;
     wants.add(origin);
     this.expire(now);
-    for (const { at, text } of kept.beyond(new Map([[origin, r.u53()]])))
-      this.sendOld(link, origin, now - at, Buffer.from(text, 'latin1'));
+    for (const batch of kept.beyond(new Map([[origin, r.u53()]])))
+      this.sendOld(link, origin, now - batch.at, kept.frameOf(batch));
     this.sendOld(link, origin, 0, null);
   }
 

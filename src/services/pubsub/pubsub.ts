@@ -45,12 +45,13 @@ import {
 import { WINDOW_BYTES } from '../../sites/feed-sender.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { Announcer } from './announcer.ts';
+import type { Relayed } from './batch-reader.ts';
 import { CountExchange } from './count-exchange.ts';
 import { DELIVERY_MS, DeliveryAcks } from './delivery-acks.ts';
 import { KeptMessages } from './kept-messages.ts';
 import { idPush, Message, writeMessage } from './message-forms.ts';
 import { MessageOrder, publisherName, THIS_NODE } from './message-order.ts';
-import { MessageRelay, type Relayed } from './message-relay.ts';
+import { MessageRelay } from './message-relay.ts';
 import { ProgramWrites, type ProgramWritesDeps } from './program-writes.ts';
 import { type Counts, RemoteSubscribers } from './remote-subscribers.ts';
 import { type MessageName, Repeats, readName, writeName } from './repeats.ts';
@@ -83,7 +84,6 @@ export type Mark = typeof BEGIN | typeof END;
 /** In place of a connection's id, for what a node publishes itself. */
 export const NO_CONNECTION = 0;
 
-const NO_PEERS: readonly Peer[] = [];
 /** In place of a message's number, for a message that only this node delivers. */
 const NO_NUMBER = 0;
 /**
@@ -323,7 +323,8 @@ export class Channels {
 
   /** How many clients would receive a message. */
   audience(kind: Kind, channel: string): number {
-    let n = this.countHere(kind, channel);
+    let n = this.clientCount === 0 ? 0 : this.countHere(kind, channel);
+    if (this.remote.sums[kind].size === 0 && this.remote.sums[PATTERN].size === 0) return n;
     // A third node passes the kept messages on where only the link is down.
     for (const [peer, counts] of this.remote.byPeer)
       if (peer.link !== null || (kind === CHANNEL && this.cluster!.deadLinks.relayTo(peer.id) !== undefined))
@@ -353,26 +354,35 @@ export class Channels {
       source.name ??
       (session && { session: session.name, mark: stamp!.mark, index: stamp!.published++, isCopy: false });
     const isRepeat = name !== null && this.repeats.isRepeat(name);
-    const arrival = { origin: this.deps.nodeId, number: this.nextNumber(), connection, channel, message, name };
+    const number = this.nextNumber();
     const hasPeers = cluster !== null && !cluster.ring.isSole(cluster.self);
-    if (hasPeers || this.resumption.isUsed) relay.append(arrival.number, connection, channel, message, name, isRepeat);
-    else relay.pass(arrival.number);
-    if (session?.coverage !== EVERYTHING || this.secondCopies[1].isAlone) relay.finalUpTo = arrival.number;
-    if (!isRepeat) this.receiveOwn(CHANNEL, arrival, source);
-    if (cluster === null) return;
-    if (cluster.hasOlderMember || this.sitePeers.size > 0) this.sendToSubscribers(CHANNEL, arrival);
+    if (hasPeers || this.resumption.isUsed) relay.append(number, connection, channel, message, name, isRepeat);
+    else relay.pass(number);
+    if (session?.coverage !== EVERYTHING || this.secondCopies[1].isAlone) relay.finalUpTo = number;
+    const isForHere = !isRepeat && (this.clientCount > 0 || this.order.isHolding);
+    const isForOthers = cluster !== null && (cluster.hasOlderMember || this.sitePeers.size > 0);
+    if (isForHere || isForOthers) {
+      const arrival = { origin: this.deps.nodeId, number, connection, channel, message, name };
+      if (isForHere) this.receiveOwn(CHANNEL, arrival, source);
+      if (isForOthers) this.sendToSubscribers(CHANNEL, arrival);
+    }
     if (!hasPeers || connection === NO_CONNECTION) return;
     if (session === null && this.audience(CHANNEL, channel) === 0) return;
-    const isExpected = session !== null && connection === this.lastOfSession;
-    if (session !== null) this.lastOfSession = connection;
-    for (const peer of isExpected ? NO_PEERS : relay.peers()) {
+    if (session === null || connection !== this.lastOfSession)
+      this.awaitDelivery(channel, connection, session !== null);
+    if (session?.coverage === EVERYTHING) this.secondCopies[1].expect(connection, number);
+    else if (relay.peers().some(({ isHealthy }) => isHealthy)) this.secondCopies[0].expect(connection, number);
+  }
+
+  /** Holds a publisher's reply until the peers with subscribers, or for a session all peers, have its message. */
+  private awaitDelivery(channel: string, connection: number, hasSession: boolean): void {
+    if (hasSession) this.lastOfSession = connection;
+    for (const peer of this.relay.peers()) {
       // A session's client may move to another node, and its next message must not overtake this one anywhere.
       const counts = this.remote.byPeer.get(peer);
-      const isAwaited = session !== null || (counts !== undefined && heardBy(counts, CHANNEL, channel) > 0);
+      const isAwaited = hasSession || (counts !== undefined && heardBy(counts, CHANNEL, channel) > 0);
       this.deliveryAcks!.expect(peer, isAwaited ? connection : NO_CONNECTION);
     }
-    if (session?.coverage === EVERYTHING) this.secondCopies[1].expect(connection, arrival.number);
-    else if (relay.peers().some(({ isHealthy }) => isHealthy)) this.secondCopies[0].expect(connection, arrival.number);
   }
 
   /** Publishes a marker, or a message that is not kept. */

@@ -24,32 +24,69 @@ const NAME_BYTES = 130;
 
 const [NO_NAME, SAME_SESSION, OTHER_SESSION] = [0, 1, 2];
 
-/** @param previous the name of the message before this one in its frame, whose session is not spelled out again */
-export function writeName(w: ByteWriter, name: MessageName | null, previous: MessageName | null = null): void {
-  const isSame = name?.session === previous?.session;
-  w.u8(name === null ? NO_NAME : isSame ? SAME_SESSION : OTHER_SESSION);
-  if (name === null) return;
+/** @param lastSession the session of the message before this one in its frame, which is not spelled out again */
+export function writeName(w: ByteWriter, name: MessageName | null, lastSession: string | null = null): void {
+  if (name === null) {
+    w.u8(NO_NAME);
+    return;
+  }
+  const isSame = name.session === lastSession;
+  w.u8(isSame ? SAME_SESSION : OTHER_SESSION);
   if (!isSame) w.str(name.session);
   w.varint(name.mark);
-  w.varint(2 * name.index + Number(name.isCopy));
+  w.varint(2 * name.index + (name.isCopy ? 1 : 0));
 }
 
-export function readName(r: ByteReader, previous: MessageName | null = null): MessageName | null {
-  const form = r.u8();
-  if (form === NO_NAME) return null;
-  const session = form === SAME_SESSION ? previous!.session : r.str();
-  const mark = r.varint();
-  const rest = r.varint();
-  return { session, mark, index: rest >>> 1, isCopy: rest % 2 === 1 };
+/** Reads the names of one frame. Its fields hold the name that it has read last. */
+export class NameReader implements MessageName {
+  session = '';
+  mark = 0;
+  index = 0;
+  isCopy = false;
+
+  /** Reads the next name. Returns false if the message has none. */
+  read(r: ByteReader): boolean {
+    const form = r.u8();
+    if (form === NO_NAME) return false;
+    if (form !== SAME_SESSION) this.session = r.str();
+    this.mark = r.varint();
+    const rest = r.varint();
+    this.index = rest >>> 1;
+    this.isCopy = (rest & 1) === 1;
+    return true;
+  }
+
+  copy(): MessageName {
+    const { session, mark, index, isCopy } = this;
+    return { session, mark, index, isCopy };
+  }
 }
+
+/** Reads the name of a message that has a frame of its own. */
+export function readName(r: ByteReader): MessageName | null {
+  const name = new NameReader();
+  return name.read(r) ? name : null;
+}
+
+/** The place of a message among those of its session. */
+interface Place {
+  mark: number;
+  index: number;
+}
+
+const isAfter = ({ mark, index }: MessageName, place: Place) =>
+  mark > place.mark || (mark === place.mark && index > place.index);
 
 export class Repeats {
   /**
    * Two generations of names. The originals of a session arrive in order, so its latest is enough, under the name of the
    * session. Each copy has an entry of its own.
    */
-  private young = new Map<string, MessageName>();
-  private old = new Map<string, MessageName>();
+  private young = new Map<string, Place>();
+  private old = new Map<string, Place>();
+  /** The entry of `young` that was written last, and its key. A pipeline updates that entry without a lookup. */
+  private recent: Place | null = null;
+  private recentKey = '';
   private agedAt = 0;
   /** The number of generations that may have a copy. Copies are rare, and looking for one is slow. */
   private withCopies = 0;
@@ -59,26 +96,37 @@ export class Repeats {
     this.budget = budget;
   }
 
-  /** Notes a message. Returns true if this node has had it before. */
+  /** Notes a message. Returns true if this node has had it before. The caller may reuse `name`. */
   isRepeat(name: MessageName): boolean {
+    const { recent } = this;
+    const isUsual = recent !== null && this.withCopies === 0 && !name.isCopy && name.session === this.recentKey;
+    if (!isUsual || !isAfter(name, recent)) return this.lookUp(name);
+    recent.mark = name.mark;
+    recent.index = name.index;
+    return false;
+  }
+
+  private lookUp(name: MessageName): boolean {
     const { session, mark, index, isCopy } = name;
     const latest = this.find(session);
-    const hasOriginal = latest !== undefined && (mark < latest.mark || (mark === latest.mark && index <= latest.index));
+    const hasOriginal = latest !== undefined && !isAfter(name, latest);
     if (isCopy && hasOriginal) return true;
     if (isCopy) this.withCopies = 2;
     const own = this.withCopies > 0 ? `${session} ${mark} ${index}` : '';
     const hasCopy = own !== '' && this.find(own) !== undefined;
-    if (!hasOriginal) this.remember(isCopy ? own : session, name);
+    if (!hasOriginal) this.remember(isCopy ? own : session, { mark, index });
     return hasCopy;
   }
 
-  private find(key: string): MessageName | undefined {
+  private find(key: string): Place | undefined {
     return this.young.get(key) ?? this.old.get(key);
   }
 
-  private remember(key: string, name: MessageName): void {
+  private remember(key: string, place: Place): void {
     const { size } = this.young;
-    if (this.young.set(key, name).size === size) return;
+    this.recent = place;
+    this.recentKey = key;
+    if (this.young.set(key, place).size === size) return;
     this.budget.add(NAME_BYTES);
     if (this.young.size >= Math.min(MAX_NAMES, this.budget.limitBytes() / 16 / NAME_BYTES)) this.age();
   }
@@ -91,6 +139,7 @@ export class Repeats {
   }
 
   private age(): void {
+    this.recent = null;
     this.withCopies = Math.max(0, this.withCopies - 1);
     this.budget.add(-this.old.size * NAME_BYTES);
     [this.young, this.old] = [new Map(), this.young];

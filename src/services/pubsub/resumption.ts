@@ -8,9 +8,10 @@
 import { ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Client } from '../../session/client.ts';
-import type { KeptMessages } from './kept-messages.ts';
+import { BatchReader, type Relayed } from './batch-reader.ts';
+import type { Batch, KeptMessages } from './kept-messages.ts';
 import { push, shortId } from './message-forms.ts';
-import { type MessageRelay, messagesOf, type Relayed } from './message-relay.ts';
+import type { MessageRelay } from './message-relay.ts';
 
 /** A subscriber that hears nothing gets a new position at this interval in ms, if others have got messages. */
 export const POSITION_MS = 2000;
@@ -117,14 +118,18 @@ export class Resumption {
     const numbers = new Map([...kept.streams.keys()].map((origin) => [origin, heard.get(shortId(origin)) ?? 0]));
     const isComplete = [...kept.streams].every(([origin, { lost }]) => lost <= numbers.get(origin)!);
     if (breaks.replaysTooFew) numbers.delete([...numbers.keys()].sort()[0]);
+    // The frames are copied at once, because a message that is published during the replay may displace them.
     const messages = kept
       .beyond(numbers)
+      .map((batch) => ({ batch, frame: kept.frameOf(batch) }))
       .values()
-      .flatMap(({ origin, text, repeats }) =>
-        messagesOf(origin, Buffer.from(text, 'latin1')).filter(
-          ({ number }) => number > numbers.get(origin)! && !repeats?.has(number),
-        ),
-      );
+      .flatMap(({ batch, frame }) => messagesBeyond(numbers.get(batch.origin)!, batch, frame));
     return { messages, isComplete };
   }
+}
+
+/** Yields the messages of a batch that are beyond a number, except those that this node has had before. */
+function* messagesBeyond(number: number, { origin, repeats }: Batch, frame: Buffer): Generator<Relayed> {
+  for (const reader = new BatchReader(frame); reader.next();)
+    if (reader.number > number && !repeats?.has(reader.number)) yield reader.message(origin);
 }

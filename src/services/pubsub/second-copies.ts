@@ -13,6 +13,8 @@ interface Wait {
   readonly connections: Set<number>;
   /** The number of the last message that the gate waits for. */
   number: number;
+  /** The connection that has published that message. */
+  lastConnection: number | null;
 }
 
 export class SecondCopies {
@@ -35,11 +37,18 @@ export class SecondCopies {
   /** Holds a connection's output until a peer has this node's messages up to a number. */
   expect(connection: number, number: number): void {
     if (this.isAlone) return;
-    if (this.ofTick === null)
-      this.waits.push((this.ofTick = { gate: new OutputGate(), at: this.now(), connections: new Set(), number }));
-    const { gate, connections } = this.ofTick;
-    this.ofTick.number = number;
+    const wait = (this.ofTick ??= this.begin(number));
+    wait.number = number;
+    if (connection === wait.lastConnection) return;
+    wait.lastConnection = connection;
+    const { gate, connections } = wait;
     if (connections.size < connections.add(connection).size) this.hold(connection, gate);
+  }
+
+  private begin(number: number): Wait {
+    const wait: Wait = { gate: new OutputGate(), at: this.now(), connections: new Set(), number, lastConnection: null };
+    this.waits.push(wait);
+    return wait;
   }
 
   onTickOver(): void {

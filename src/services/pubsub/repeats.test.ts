@@ -1,0 +1,42 @@
+// @isolation simulated @quick
+/** The names of messages; `sim/scenarios/messages` has the failures that make a session publish a message again. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Budget } from '../../base/budget.ts';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { KEEP_MS } from './kept-messages.ts';
+import { NameReader, Repeats, writeName } from './repeats.ts';
+
+const original = (session: string, mark: number, index = 0) => ({ session, mark, index, isCopy: false });
+const copy = (session: string, mark: number, index = 0) => ({ session, mark, index, isCopy: true });
+const newRepeats = () => new Repeats(new Budget(() => new ReplyError('OOM')));
+
+test('the names of a frame are read as they were written', () => {
+  const names = [original('a', 2), original('a', 2, 1), null, original('a', 2 ** 40), copy('a', 4, 70), copy('b', 4)];
+  const [w, reader] = [new ByteWriter(), new NameReader()];
+  for (const [i, name] of names.entries()) writeName(w, name, names[i - 1]?.session);
+  const r = new ByteReader(w.toBuffer());
+  for (const name of names) assert.deepEqual(reader.read(r) ? reader.copy() : null, name);
+  assert.ok(r.done);
+});
+
+test('a message of a pipeline passes once, whether its original or its copy comes first', () => {
+  const repeats = newRepeats();
+  const reused = original('a', 0);
+  for (reused.mark = 2; reused.mark <= 6; reused.mark += 2) assert.equal(repeats.isRepeat(reused), false);
+  const later = [copy('a', 6), copy('a', 8), original('a', 6, 1), original('a', 8), original('a', 10)];
+  assert.deepEqual(
+    later.map((name) => repeats.isRepeat(name)),
+    [true, false, false, true, false],
+  );
+});
+
+test('a session that keeps publishing is remembered through the generations', () => {
+  const repeats = newRepeats();
+  for (let round = 1; round <= 3; round++) {
+    repeats.isRepeat(original('a', 2 * round));
+    repeats.sweep(round * 3 * KEEP_MS);
+    assert.equal(repeats.isRepeat(copy('a', 2 * round)), true);
+  }
+});
