@@ -10,7 +10,7 @@ import { GrammeError } from './base/errors.ts';
 import { MANIFEST } from './cli/redis-files/manifest.ts';
 import type { Config, Leftover } from './config/config.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
-import { STORE_FILES, storeChangedMs } from './platform/sqlite/files.ts';
+import { DATA, JOURNAL, NODE, storeChangedMs } from './platform/sqlite/files.ts';
 
 /**
  * The file that lists what a takeover has found, because a later configuration may no longer give those names. It is a
@@ -95,6 +95,6 @@ export function expectUnchangedLeftovers(directory: string, config: Config): voi
   if (changed.length === 0) return;
   throw new GrammeError(
     'DATA_DIR',
-    `Redis has written ${changed.join(' and ')} since Gramme last ran in ${directory}. To serve Gramme's data, move Redis's files away. To take over Redis's data again, move away all files whose names begin with ${STORE_FILES.join(', ')}`,
+    `Redis has written ${changed.join(' and ')} since Gramme last ran in ${directory}. To serve Gramme's data, move Redis's files away. To take over Redis's data again, move away all files whose names begin with ${NODE}, ${JOURNAL}, ${DATA}`,
   );
 }

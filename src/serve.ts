@@ -14,7 +14,7 @@ import { historyFile } from './platform/os/history-file.ts';
 import { forgetLentFile, readNamedFile } from './platform/os/lent-files.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
 import { openFilesLimit, systemHost } from './platform/os/system.ts';
-import type { Engine, SyncPolicy } from './ports/engine.ts';
+import type { Engine } from './ports/engine.ts';
 import type { Log } from './ports/log.ts';
 import { findRedisFiles, takeOver } from './redis-takeover.ts';
 import { fitMaxClients } from './server/max-clients.ts';
@@ -35,7 +35,6 @@ export async function engineOf(config: Config, log: Log): Promise<Engine> {
     directory: path.resolve(config.get('dir')),
     log,
     cacheBytes,
-    sync: config.get('appendfsync') as SyncPolicy,
   });
 }
 

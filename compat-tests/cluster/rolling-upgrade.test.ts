@@ -1,7 +1,7 @@
 // @isolation shared
 /**
  * Nodes of the last release are upgraded one by one, and clients write at old and new ones. Afterwards all counts are
- * right, also when the nodes have gone back. The test builds that release from the repository's history.
+ * right, also when the nodes have gone back on empty disks. The test builds that release from the repository's history.
  */
 
 import assert from 'node:assert/strict';
@@ -19,8 +19,8 @@ import { needs } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
 import { atEnd } from '../harness/scope.ts';
-import { GRAMME, startNode, startNodes } from '../harness/start.ts';
-import { succeeds } from '../harness/tool-here.ts';
+import { GRAMME, startNodes } from '../harness/start.ts';
+import { runHere, succeeds } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
 /** The commit of 0.10.0. */
@@ -104,14 +104,22 @@ longTest('nodes are upgraded one by one, and go back', { skip }, async (t) => {
   const command = [process.execPath, ...NODE_FLAGS, await buildOldServer(t)];
   const cluster = await startNodes(t, { count: 3, mode: 'process', command, directives: { 'write-min-nodes': 2 } });
   const redis = await open(t, hostsOf(cluster.nodes));
-  const restartWith = async (program: readonly string[], node: ProcessNode) => {
+  const stopFor = async (program: readonly string[], node: ProcessNode) => {
     await succeeds('may-stop', '--timeout', String(DEADLINE_MS / 1000), ...node.at);
     assert.equal(await node.terminate(), 0);
     node.launch = { ...node.launch, command: program };
+  };
+  const upgrade = async (node: ProcessNode) => {
+    await stopFor(GRAMME, node);
     await node.restart();
     await cluster.settled();
   };
-  const upgrade = (node: ProcessNode) => restartWith(GRAMME, node);
+  const goBack = async (node: ProcessNode) => {
+    await stopFor(command, node);
+    fs.rmSync(node.directory, { recursive: true });
+    await node.restart();
+    await eventually(() => succeeds('status', '--check', ...node.at));
+  };
   const hasSession = () =>
     eventually(async () => {
       await redis.del('nothing');
@@ -160,11 +168,13 @@ longTest('nodes are upgraded one by one, and go back', { skip }, async (t) => {
   await allCount(KEYS.length);
   await allAggregate('SORTBY 1 @f MAX 1 LIMIT 1 1', ['f', '11']);
 
-  // The last release reads the indexes and the list of groups that this one has stored.
+  // The last release gets the keys, the indexes and the list of groups from this one.
   for (const name of ['j', 'gone', 'k']) await cluster.node(0).call('FT.CREATE', name, 'SCHEMA', 'f', 'NUMERIC');
   await cluster.node(0).call('FT.DROPINDEX', 'gone');
   await succeeds('group', 'add', 'locks', 'lock:', ...cluster.node(0).at);
-  for (const node of cluster.nodes) await restartWith(command, node);
+  await cluster.node(0).call('SET', 'lock:a', 'mine');
+  for (const node of cluster.nodes) await goBack(node);
+  assert.equal(await cluster.node(0).call('GETDEL', 'lock:a'), 'mine');
   for (const names of await cluster.callAll('FT._LIST')) assert.deepEqual((names as string[]).sort(), ['i', 'j', 'k']);
   for (const node of cluster.nodes)
     await eventually(async () => assert.equal((await node.info('dynamo')).get('groups_serving'), '1'));
@@ -173,27 +183,33 @@ longTest('nodes are upgraded one by one, and go back', { skip }, async (t) => {
   await allCount(0);
 });
 
-longTest('the last release opens a journal with small pages, and notices damage to its log', { skip }, async (t) => {
-  const old = [process.execPath, ...NODE_FLAGS, await buildOldServer(t)];
-  const node = await startNode(t, { mode: 'process', directives: { appendfsync: 'always' } });
-  const log = path.join(node.directory, 'journal.db-wal');
-  const writeAndStart = async (command: readonly string[], key: string, harm = (_: Buffer) => {}) => {
-    await node.call('SET', key, `<value of ${key}>`);
-    await node.kill();
-    const bytes = fs.readFileSync(log);
-    assert.equal(bytes.readUInt32BE(8), 4096);
-    harm(bytes);
-    fs.writeFileSync(log, bytes);
-    node.launch = { ...node.launch, command };
-    await node.restart();
-  };
-  await writeAndStart(old, 'a');
-  await writeAndStart(GRAMME, 'b');
-  await writeAndStart(old, 'c');
-  assert.deepEqual(await node.call('MGET', 'a', 'b', 'c'), ['<value of a>', '<value of b>', '<value of c>']);
-  assert.doesNotMatch(node.log, /damaged/);
-  await writeAndStart(old, 'd', (bytes) => {
-    bytes[bytes.indexOf('<value of d>')] ^= 1;
+longTest('killed voters of the last release keep the entries that they have not applied', { skip }, async (t) => {
+  const command = [process.execPath, ...NODE_FLAGS, await buildOldServer(t)];
+  const directives = { 'linearizable-keys': ['locks', 'lock:'] };
+  const cluster = await startNodes(t, { count: 3, mode: 'process', command, directives });
+  let acknowledged = 0;
+  // An entry reaches the journal after up to 20 ms, so nearly every kill finds some that are only in the group's log.
+  await eventually(async () => {
+    await cluster.recover();
+    const coordinator = await cluster.coordinatorOf('lock:n');
+    for (let i = 0; i < 50; i++) acknowledged = Number(await coordinator.call('INCR', 'lock:n'));
+    await Promise.all(cluster.nodes.map((node) => node.kill()));
+    for (const { directory } of cluster.nodes) assert.match((await runHere('recover', directory)).out, /"doubt":true/);
   });
-  assert.match(node.log, /a write-ahead log is damaged/);
+  for (const node of cluster.nodes) node.launch = { ...node.launch, command: GRAMME };
+  // Without the third voter, the group serves only if both others have kept their votes.
+  const [first, second, third] = cluster.nodes;
+  await Promise.all([first.restart(), second.restart()]);
+  assert.equal(await eventually(() => first.call('GET', 'lock:n')), String(acknowledged));
+  await third.restart();
+  await cluster.settled();
+  for (const node of cluster.nodes) assert.doesNotMatch(node.log, /set aside|lost data/);
+
+  assert.equal(await third.terminate(), 0);
+  const files = () => fs.readdirSync(third.directory).filter((name) => name !== 'events.log');
+  const before = files();
+  third.launch = { ...third.launch, command };
+  await assert.rejects(third.restart());
+  assert.match(third.log, /has schema 8, this version knows up to 7; start the newer release/);
+  assert.deepEqual(files(), before);
 });

@@ -13,16 +13,16 @@ import type { TestNode } from '../harness/node.ts';
 import { info, sendAll, text } from '../harness/pipeline.ts';
 import { type Scope, shared } from '../harness/scope.ts';
 import { eventually } from '../harness/waiting.ts';
+import { journalWith } from './journal-files.ts';
 import { embedOn, pipelineTo, refusalOn, startOn } from './on-disk.ts';
 
 const KEYS = 1000;
-/** A batch with this many keys fits into one page of the journal. */
 const BATCH_KEYS = 100;
 const contentOf = (i: number) => `<value of key:${i}>${String.fromCharCode(97 + (i % 26)).repeat(60)}`;
 
 /**
  * Under `appendfsync always`, each command here becomes one batch. Concurrent writes would be batched by their timing,
- * so a value that a test looks for could span two pages, or the middle key could be in the log's last transaction.
+ * so the middle key could be in the last batch.
  */
 async function write(server: TestNode): Promise<void> {
   for (let first = 0; first < KEYS; first += BATCH_KEYS) {
@@ -40,7 +40,7 @@ const journalOnly = shared(async (scope) => {
     await write(server);
     assert.equal(await server.call('DYNAMO', 'BACKUP', copy), 'OK');
     await server.terminate();
-    assert.ok(readFileSync(join(copy, 'journal.db')).includes(contentOf(7)), 'the journal holds what was written');
+    assert.ok(readFileSync(journalWith(copy)).includes(contentOf(7)), 'the journal holds what was written');
     return copy;
   });
 });
@@ -86,25 +86,25 @@ function wasSetAside(output: string, directory: string, name: string, damaged: B
 for (const [what, at] of cases<[string, (file: Buffer) => number]>(
   [['in the middle of a batch', (file: Buffer) => file.indexOf(contentOf(KEYS / 2)) + 5]],
   [
-    ['in the header', () => 3],
-    // the second one; the header says how long they are
-    ['in the root page', (file: Buffer) => file.readUInt16BE(16)],
+    ['in the first checksum', () => 1],
+    ['in the first length', () => 12],
     ['at the end of the last batch', (file: Buffer) => file.indexOf(contentOf(KEYS - 1)) + 40],
   ],
 )) {
-  scaledTest(`journal.db with bytes flipped ${what}`, async (t) => {
+  scaledTest(`the journal with bytes flipped ${what}`, async (t) => {
     const directory = await copyOf(t, journalOnly);
-    const file = join(directory, 'journal.db');
+    const file = journalWith(directory);
     const place = at(readFileSync(file));
     assert.ok(place > 0);
     const damaged = flip(file, place, 2);
-    const output = await refusalOn(t, directory);
-    assert.match(output, /gramme-server: journal\.db is damaged/);
-    const aside = wasSetAside(output, directory, 'journal.db', damaged);
-    // the message has said what starting again means
-    const server = await embedOn(t, directory);
-    await server.terminate();
-    isSame(readFileSync(join(directory, aside)), damaged);
+    // A restart must not hide the damage.
+    for (let starts = 0; starts < 2; starts++) {
+      const server = await embedOn(t, directory);
+      await assert.rejects(server.call('GET', 'key:0'), /DATALOSS .*the journal (is damaged|has lost its end)/);
+      await server.terminate();
+    }
+    const [aside] = readdirSync(directory).filter((name) => name.includes('.damaged-'));
+    assert.ok(readFileSync(join(directory, aside)).equals(damaged));
   });
 }
 
@@ -186,12 +186,12 @@ test('data.db with damaged rows: errors for their keys, and right values for the
   await again.terminate();
 });
 
-longTest('a write-ahead log with damage in its middle does not pass for a shorter one', async (t) => {
+longTest('after a kill, a journal with damage in its middle does not pass for a shorter one', async (t) => {
   const directory = temporaryDirectory(t);
   const server = await startOn(t, directory, { appendfsync: 'always' });
   await write(server);
   await server.kill();
-  const file = join(directory, 'journal.db-wal');
+  const file = journalWith(directory, contentOf(500));
   const content = readFileSync(file);
   const place = content.indexOf(contentOf(500));
   assert.ok(place > 0);

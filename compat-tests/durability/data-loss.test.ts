@@ -12,6 +12,7 @@ import { ManualScope, type Scope } from '../harness/scope.ts';
 import { startNodes } from '../harness/start.ts';
 import { runHere } from '../harness/tool-here.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
+import { journalFiles, journalWith } from './journal-files.ts';
 import { embedOn, startOn } from './on-disk.ts';
 
 const REFUSED = /DATALOSS .* DYNAMO ACCEPT-LOSS/;
@@ -64,16 +65,20 @@ const putBack = (name: string) => (dir: string, earlier: string) =>
   fs.copyFileSync(join(earlier, name), join(dir, name));
 
 for (const [what, harm, left] of cases<Harm>(
-  [['a bit of journal.db is flipped', (dir) => flipIn(join(dir, 'journal.db'), 'in the journal'), ['folded']]],
+  [['a bit of the journal is flipped', (dir) => flipIn(journalWith(dir), 'in the journal'), ['folded']]],
   [
     ['the header of data.db is damaged', (dir) => flipIn(join(dir, 'data.db'), 'SQLite format'), ['late']],
     ['the header of node.db is damaged', (dir) => flipIn(join(dir, 'node.db'), 'SQLite format'), ['folded', 'late']],
-    ['journal.db is missing', (dir) => fs.rmSync(join(dir, 'journal.db')), ['folded']],
+    ['the journal is missing', (dir) => fs.rmSync(journalWith(dir)), ['folded']],
     ['data.db is missing', (dir) => fs.rmSync(join(dir, 'data.db')), ['late']],
     ['node.db is missing', (dir) => fs.rmSync(join(dir, 'node.db')), ['folded', 'late']],
-    ['journal.db is emptied', (dir) => fs.truncateSync(join(dir, 'journal.db')), ['folded']],
+    ['the journal is emptied', (dir) => fs.truncateSync(journalWith(dir)), ['folded']],
     ['data.db is cut to one byte', (dir) => fs.truncateSync(join(dir, 'data.db'), 1), ['late']],
-    ['journal.db is an earlier one', putBack('journal.db'), ['folded']],
+    [
+      'the journal is an earlier one',
+      (dir, earlier) => fs.copyFileSync(journalWith(earlier), journalWith(dir)),
+      ['folded'],
+    ],
     ['data.db is an earlier one', putBack('data.db'), ['late']],
     ['a takeover has broken off', (dir) => fs.writeFileSync(join(dir, 'taking-over'), ''), ['folded', 'late']],
   ],
@@ -81,7 +86,7 @@ for (const [what, harm, left] of cases<Harm>(
   scaledTest(`a single node serves nothing until the loss is accepted: ${what}`, async (t) => {
     const { dir, earlier } = await written(t);
     harm(dir, earlier);
-    if (/flipped|damaged/.test(what))
+    if (/damaged/.test(what))
       await assert.rejects(
         withNode(dir, async () => {}),
         /set aside .* DYNAMO ACCEPT-LOSS/,
@@ -100,17 +105,16 @@ for (const [what, harm, left] of cases<Harm>(
   });
 }
 
-longTest('a write-ahead log that is deleted after a crash is a loss, and the crash alone is none', async (t) => {
+longTest('a journal that loses its last batch after a crash is a loss, and the crash alone is none', async (t) => {
   const dir = temporaryDirectory(t);
   const server = await startOn(t, dir, { appendfsync: 'always' });
   await server.call('SET', 'late', 'v');
-  await eventually(() => assert.match(fs.readFileSync(join(dir, 'journal.db-end'), 'latin1'), /^0*[1-9]\d* /));
   await server.kill();
   const copy = temporaryDirectory(t);
   fs.cpSync(dir, copy, { recursive: true });
   await withNode(copy, async (redis) => assert.equal(await redis.get('late'), 'v'));
-  fs.rmSync(join(dir, 'journal.db-wal'));
-  assert.match((await runHere('recover', dir)).said, /damage: the files end at journal batch 0/);
+  fs.truncateSync(journalWith(dir), 10);
+  assert.match((await runHere('recover', dir)).said, /damage: the journal has lost its end/);
   await withNode(dir, expectRefusal);
   assert.equal((await runHere('recover', dir)).code, 1);
   assert.match((await runHere('restore', dir, '--check')).said, /has lost data/);
@@ -132,7 +136,7 @@ longTest('a file that can not be read stays where it is', async (t) => {
   const dir = temporaryDirectory(t);
   await withNode(dir, (redis) => redis.set('long', 'x'.repeat(200_000)));
   // a loop of links gives an error of reading that even root gets
-  const file = join(dir, 'journal.db-1');
+  const file = journalWith(dir, 'xxx');
   fs.renameSync(file, `${file}.kept`);
   fs.symlinkSync(file, file);
   const before = fs.readdirSync(dir).filter((name) => !/-(wal|shm)$/.test(name));
@@ -156,7 +160,7 @@ async function fill(node: ProcessNode): Promise<void> {
 
 async function stop(node: ProcessNode, losesData: boolean): Promise<void> {
   await node.terminate();
-  if (losesData) for (const name of ['data.db', 'journal.db']) fs.rmSync(join(node.directory, name));
+  if (losesData) for (const file of [join(node.directory, 'data.db'), ...journalFiles(node.directory)]) fs.rmSync(file);
 }
 
 const isMarked = (node: ProcessNode) => fs.existsSync(join(node.directory, 'data-lost'));

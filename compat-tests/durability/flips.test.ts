@@ -5,7 +5,7 @@
  */
 
 import assert from 'node:assert/strict';
-import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { effort, longTest, SEED } from '../../src/sim/effort.ts';
 import { SeededRandom } from '../../src/sim/world/random.ts';
@@ -74,7 +74,7 @@ async function withCopy<T>(original: string, use: (dir: string) => Promise<T>): 
 
 /** Most bytes are values or unused. The beginning of a page says where the others are. */
 function placeIn(bytes: Buffer, random: SeededRandom): number {
-  // in the journal most pages are free
+  // Most of the journal is obsolete, or is the long value.
   const recent = bytes.indexOf('later');
   if (recent > 0 && random.next() < 0.5) return recent - 60 + random.int(200);
   if (random.next() < 0.25) return random.int(Math.ceil(bytes.length / PAGE_BYTES)) * PAGE_BYTES + random.int(32);
@@ -97,18 +97,18 @@ const sound = shared(async (scope) => {
 
 for (const [what, file, share] of [
   ['the rows', /^data\.db$/, 1.5],
-  ['the journal', /^journal\.db$/, 1],
-  ['a long batch', /^journal\.db-\d+$/, 0.1],
+  ['the journal', /^journal-/, 1],
   ['the named values', /^node\.db$/, 1],
 ] as const)
   longTest(`a flipped bit in ${what} never gives wrong data`, async (t) => {
     const { original, right } = await sound();
-    const name = readdirSync(original).find((x) => file.test(x))!;
+    const names = readdirSync(original).filter((x) => file.test(x) && statSync(join(original, x)).size > 0);
     const random = new SeededRandom(SEED);
     const outcomes = { refused: 0, errors: 0, harmless: 0 };
     const wrong: string[] = [];
     for (let n = 0; n < FLIPS * share; n++)
       await withCopy(original, async (dir) => {
+        const name = names[n % names.length];
         const bytes = readFileSync(join(dir, name));
         const [at, bit] = [placeIn(bytes, random), 1 << random.int(8)];
         bytes[at] ^= bit;
@@ -116,25 +116,15 @@ for (const [what, file, share] of [
         const replies = await run(dir, reads).catch((error: Error) => error.message);
         if (typeof replies === 'string') {
           outcomes.refused++;
-          if (!replies.includes(name.replace(/-\d+$/, ''))) wrong.push(`bit ${bit} at ${at}: ${replies}`);
+          if (!replies.includes(name)) wrong.push(`bit ${bit} at ${at}: ${replies}`);
           return;
         }
         const differ = range(reads.length).filter((i) => replies[i] !== right[i]);
         outcomes[differ.length > 0 ? 'errors' : 'harmless']++;
-        const i = differ.find((k) => !/-IOERR/.test(replies[k]) || !/damaged/.test(replies[k]));
+        const i = differ.find((k) => !/-IOERR.*damaged|^-DATALOSS .*the journal/s.test(replies[k]));
         if (i !== undefined) wrong.push(`bit ${bit} at ${at}: ${reads[i].join(' ')} gives ${replies[i].slice(0, 100)}`);
       });
     t.diagnostic(JSON.stringify(outcomes));
     assert.deepEqual(wrong, []);
     assert.ok(outcomes.refused + outcomes.errors > 0, 'some flip was noticed');
   });
-
-longTest("a flip that turns a batch's checksum into that of an old release is noticed", async (t) => {
-  const dir = temporaryDirectory(t);
-  await run(dir, [['SET', 'the only key', 'v']]);
-  const bytes = readFileSync(join(dir, 'journal.db'));
-  // batch 1 begins with the record's length, its kind, its database and the length of its key
-  bytes[bytes.indexOf('the only key') - 7] ^= 1;
-  writeFileSync(join(dir, 'journal.db'), bytes);
-  await assert.rejects(run(dir, [['PING']]), /batch 1 fails its checksum/);
-});

@@ -9,9 +9,7 @@ import { Ledger } from './ledger.ts';
 import { startOn, stopCleanly } from './on-disk.ts';
 
 export interface Rounds {
-  appendfsync: 'always' | 'everysec';
-  /** A write that was acknowledged less than this before the kill may be lost, in ms. */
-  mayLoseMs: number;
+  appendfsync: 'always' | 'everysec' | 'no';
   /** For each round, the range of the time for which the load goes on before the kill, in ms. */
   loadMs: readonly (readonly [least: number, most: number])[];
 }
@@ -20,7 +18,7 @@ export interface Rounds {
 export const roundsOf = (count: number): Rounds['loadMs'] =>
   Array.from({ length: count }, (_, round) => [200, round % 2 === 0 ? 1100 : 2400]);
 
-export async function killUnderLoad(t: TestContext, { appendfsync, mayLoseMs, loadMs }: Rounds): Promise<void> {
+export async function killUnderLoad(t: TestContext, { appendfsync, loadMs }: Rounds): Promise<void> {
   const random = new Prng(SEED);
   const ledger = new Ledger();
   const node = await startOn(t, temporaryDirectory(t), { appendfsync });
@@ -35,11 +33,11 @@ export async function killUnderLoad(t: TestContext, { appendfsync, mayLoseMs, lo
 
     await node.restart();
     if (Number((await node.info('dynamo')).get('replayed_events')) > 0) replays++;
-    await ledger.check(node.port, died, mayLoseMs === 0 ? Infinity : died - mayLoseMs);
+    await ledger.check(node.port, died);
     // Every second round crashes again right after the replay.
     if (round % 2 === 0) await stopCleanly(node);
     else await node.kill();
   }
   assert.ok(replays > 0, 'some round had something to replay');
-  t.diagnostic(`${ledger.acknowledged} keys held; the oldest lost ack was ${ledger.oldestLostMs.toFixed(1)} ms old`);
+  t.diagnostic(`${ledger.acknowledged} keys held`);
 }

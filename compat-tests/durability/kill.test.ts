@@ -1,15 +1,15 @@
 // @isolation shared
 /**
- * kill -9 at random moments under load. After the restart all acknowledged writes are there under `always`, and values
- * that were never written never appear. `kill-everysec.test.ts` has the weaker promise of `everysec`.
+ * kill -9 at random moments under load. After the restart all acknowledged writes are there under every `appendfsync`,
+ * and values that were never written never appear.
  */
 import assert from 'node:assert/strict';
-import { readdirSync } from 'node:fs';
 import { cases, effort, longTest, SEED, scaledTest } from '../../src/sim/effort.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { Pipeline, sendAll } from '../harness/pipeline.ts';
 import { Prng } from '../harness/prng.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
+import { journalFiles } from './journal-files.ts';
 import { killUnderLoad, type Rounds, roundsOf } from './kill-rounds.ts';
 import { startOn } from './on-disk.ts';
 
@@ -18,13 +18,14 @@ const ALWAYS = { appendfsync: 'always' };
 
 const random = new Prng(SEED);
 
-for (const loadMs of cases<Rounds['loadMs']>([[[0, 100]]], [roundsOf(effort(2, 4))]))
-  scaledTest('kill -9 loses no acknowledged write under always', (t) =>
-    killUnderLoad(t, { appendfsync: 'always', mayLoseMs: 0, loadMs }),
-  );
+for (const rounds of cases<Rounds>(
+  [{ appendfsync: 'everysec', loadMs: [[0, 100]] }],
+  (['always', 'everysec', 'no'] as const).map((appendfsync) => ({ appendfsync, loadMs: roundsOf(effort(2, 4)) })),
+))
+  scaledTest(`kill -9 loses no acknowledged write under ${rounds.appendfsync}`, (t) => killUnderLoad(t, rounds));
 
-longTest('kill -9 loses no long values, which have files of their own', async (t) => {
-  const node = await startOn(t, temporaryDirectory(t), ALWAYS);
+longTest('kill -9 loses no long values, which fill several files', async (t) => {
+  const node = await startOn(t, temporaryDirectory(t));
   const contentFor = (i: number) => `${i}.`.repeat(20_000);
   const acknowledged: number[] = [];
   let next = 0;
@@ -43,7 +44,7 @@ longTest('kill -9 loses no long values, which have files of their own', async (t
     });
     await eventually(() => {
       assert.ok(acknowledged.length >= wanted, `only ${acknowledged.length} acknowledged writes`);
-      assert.ok(readdirSync(node.directory).some((name) => /^journal\.db-\d+$/.test(name)));
+      assert.ok(journalFiles(node.directory).length > 2);
     });
     await node.kill();
     await Promise.all(loads);

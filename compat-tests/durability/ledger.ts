@@ -34,8 +34,6 @@ export class Ledger {
   private readonly rising = new Map<string, { known: Range; acks: number[]; sent: number }>();
   /** Values of siblings, with the times of their acknowledgements. */
   private readonly siblings = new Map<string, Map<string, number>>();
-  /** Age of the oldest lost acknowledgement when the server died, in ms. */
-  oldestLostMs = 0;
   private serial = 0;
 
   get acknowledged(): number {
@@ -120,16 +118,15 @@ export class Ledger {
   }
 
   /**
-   * Compares a restarted server with the ledger: writes that were acknowledged up to `cutoff` must be there. Writes
+   * Compares a restarted server with the ledger: all writes that were acknowledged must be there. Writes
    * that are found count as acknowledged from then on, as they have been read.
    */
-  async check(port: number, died: number, cutoff: number): Promise<void> {
+  async check(port: number, died: number): Promise<void> {
     const client = await Pipeline.connect(port);
     const missing: string[] = [];
     const lost = (what: string, acknowledged: number) => {
       if (acknowledged === Infinity) return;
-      this.oldestLostMs = Math.max(this.oldestLostMs, died - acknowledged);
-      if (acknowledged <= cutoff) missing.push(`${what}, acknowledged ${(died - acknowledged).toFixed(1)} ms before`);
+      missing.push(`${what}, acknowledged ${(died - acknowledged).toFixed(1)} ms before`);
     };
     await sendAll(
       port,

@@ -11,6 +11,7 @@ import { temporaryDirectory } from '../harness/directories.ts';
 import { startNode } from '../harness/start.ts';
 import { runHere, succeeds } from '../harness/tool-here.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
+import { journalWith } from './journal-files.ts';
 import { embedOn } from './on-disk.ts';
 
 /** Deletes a directory in which the server's threads may be creating a file. */
@@ -27,7 +28,8 @@ for (const [name, lose] of cases<[string, (dir: string) => void]>(
   [['deleted', remove]],
   [
     ['moved', (dir) => fs.renameSync(dir, `${dir}-elsewhere`)],
-    ['deprived of a write-ahead log', (dir) => fs.rmSync(path.join(dir, 'journal.db-wal'))],
+    ['deprived of a write-ahead log', (dir) => fs.rmSync(path.join(dir, 'data.db-wal'))],
+    ['deprived of its journal', (dir) => fs.rmSync(journalWith(dir))],
   ],
 ))
   scaledTest(`a data directory that is ${name}`, async (t) => {

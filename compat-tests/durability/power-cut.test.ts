@@ -6,21 +6,24 @@ import { join } from 'node:path';
 import { longTest } from '../../src/sim/effort.ts';
 import { startNodes } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
+import { journalFiles } from './journal-files.ts';
 import { afterCut, firstIsMissing } from './power-cut.ts';
 
 longTest('a member with a hole in its unsynced log reports no loss, and gets its last writes back', async (t) => {
   const directives = { appendfsync: 'no', 'background-latency-ms': 0 };
   const cluster = await startNodes(t, { count: 2, mode: 'process', directives });
   const [a, b] = cluster.nodes;
-  const [log, mark] = ['journal.db-wal', 'journal.db-synced'].map((name) => join(a.directory, name));
+  const [log, mark] = journalFiles(a.directory);
   const keys = Array.from({ length: 3 }, (_, i) => `key:${i}`);
+  // Each write takes more than a block, so that the later ones lie behind the hole.
+  const contentOf = (key: string) => `<${key}>`.padEnd(4200);
   // A checkpoint fsyncs the journal. If one has come before the kill, the attempt is repeated.
   await eventually(async () => {
     await a.call('DSET', 'old', 'kept', 'W', 2);
     await a.call('SAVE');
     const [marked, synced] = [readFileSync(mark), readFileSync(log)];
     for (const key of keys) {
-      await b.call('SET', key, `<${key}>`);
+      await b.call('SET', key, contentOf(key));
       const { length } = synced;
       await eventually(() => assert.ok(readFileSync(log).subarray(length).includes(`<${key}>`)));
     }
@@ -36,5 +39,5 @@ longTest('a member with a hole in its unsynced log reports no loss, and gets its
   assert.ok(!existsSync(join(a.directory, 'data-lost')));
   await eventually(async () => assert.match(String(await a.call('INFO', 'keyspace')), /keys=4,/));
   await b.kill();
-  for (const key of keys) await eventually(async () => assert.equal(await a.call('GET', key), `<${key}>`));
+  for (const key of keys) await eventually(async () => assert.equal(await a.call('GET', key), contentOf(key)));
 });

@@ -28,7 +28,7 @@ for (const appendfsync of cases(['everysec'], ['always', 'no'])) {
       assert.ok(!existsSync(join(directory, 'gramme.lock')));
 
       const again = await embedOn(t, directory, { appendfsync });
-      await ledger.check(again.port, performance.now(), Infinity);
+      await ledger.check(again.port, performance.now());
     },
   );
 }
@@ -92,7 +92,7 @@ longTest('a backup of a running node has all writes that were acknowledged befor
     assert.equal(await client.call('SET', 'restored', 'yes'), '+OK\r\n');
     await restored.terminate();
   }
-  await ledger.check(server.port, performance.now(), performance.now());
+  await ledger.check(server.port, performance.now());
   await server.terminate();
 });
 

@@ -17,11 +17,6 @@ import { noSmallDisk, smallDisk } from './small-disk.ts';
 const DISK_MB = 400;
 const KEYS = 20_000;
 const DEPTH = 50;
-/**
- * Writes acknowledged this long before a kill must be in the journal, in ms: 50 with `everysec`, and more on a busy
- * machine.
- */
-const WRITTEN_MS: Record<string, number> = { always: 0, everysec: 150 };
 
 interface Ack {
   value: number;
@@ -118,7 +113,7 @@ async function wear(scope: Scope, minutes: number, appendfsync: string): Promise
       await server.relaunch();
       counts.killed++;
       await serving();
-      faults.push(...(await writer.missing(server.port, at - WRITTEN_MS[appendfsync])));
+      faults.push(...(await writer.missing(server.port, at)));
     }
     if (Math.random() < 0.7) rmSync(ballast, { force: true });
     for (const file of [log, `${log}.1`]) {

@@ -55,9 +55,9 @@ test("a server's command line has no secret, and its files are private", { skip 
   // A directory that exists keeps its mode, so the files must be private themselves.
   fs.chmodSync(top, 0o755);
   await (await startNode(t, { directives: { engine: 'sqlite', dir: top, logfile } })).call('SET', 'k', 'v');
-  const files = fs.readdirSync(top).filter((name) => /(\.db|-wal|log)$/.test(name));
+  const files = fs.readdirSync(top).filter((name) => /(\.db|-wal|log|mark)$/.test(name));
   assert.ok(
-    ['node.db', 'data.db', 'journal.db-wal', 'log'].every((name) => files.includes(name)),
+    ['node.db', 'data.db', 'journal.mark', 'log'].every((name) => files.includes(name)),
     String(files),
   );
   assert.deepEqual([isOpen(top), files.filter((name) => isOpen(path.join(top, name)))], [true, []]);

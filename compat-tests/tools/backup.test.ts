@@ -7,6 +7,7 @@ import * as path from 'node:path';
 import type { Redis } from 'ioredis';
 import { restoreLive } from '../../src/cli/recover/live-restore.ts';
 import { effort, longTest, SEED, scaled, scaledTest, test } from '../../src/sim/effort.ts';
+import { journalWith } from '../durability/journal-files.ts';
 import { contents } from '../harness/contents.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
@@ -184,7 +185,7 @@ test('a backup that is damaged or incomplete is refused before anything is writt
   const harms: [RegExp, (copy: string) => void][] = [
     [/data\.db is damaged/, (copy) => flip(path.join(copy, node, 'data.db'))],
     [/is incomplete/, (copy) => fs.rmSync(path.join(copy, node), { recursive: true })],
-    [/has no journal\.db/, (copy) => fs.rmSync(path.join(copy, node, 'journal.db'))],
+    [/has no journal-1-/, (copy) => fs.rmSync(journalWith(path.join(copy, node)))],
     [/was not finished/, (copy) => fs.rmSync(path.join(copy, 'gramme-cluster.json'))],
     [/json is damaged/, (copy) => fs.truncateSync(path.join(copy, 'gramme-cluster.json'), 100)],
     [/sha256 is damaged/, (copy) => fs.truncateSync(path.join(copy, node, 'gramme-backup.sha256'), 0)],

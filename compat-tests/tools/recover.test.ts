@@ -12,6 +12,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import { longTest, test } from '../../src/sim/effort.ts';
+import { journalWith } from '../durability/journal-files.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
 import { atEnd, type Scope } from '../harness/scope.ts';
@@ -258,11 +259,12 @@ longTest('damage is reported and the rest is read; wrong use has its own exit co
   await redis.set('k', 'v');
   // now it is in a row
   await redis.call('DEBUG', 'RELOAD');
+  await redis.set('late', 'v');
   await server.terminate();
-  writeFileSync(join(directory, 'journal.db'), Buffer.alloc(8192, 7));
+  writeFileSync(journalWith(directory), Buffer.alloc(8192, 7));
   const told = await recover(directory);
   assert.equal(told.code, 1);
-  assert.match(told.said, /damage: journal.db is damaged.*the rest is read without it/);
+  assert.match(told.said, /damage: the journal has lost its end/);
   assert.equal(find(told, 'k')?.siblings[0].value, 'v');
   // the state after a server has set a damaged file aside
   const aside = freshDirectory();

@@ -122,6 +122,12 @@ export const breaks = {
   ignoresLaterWrite: false,
   /** The replay for a subscriber that has moved leaves out the messages of one node. */
   replaysTooFew: false,
+  /** An append that must be synced resolves when the operating system has its record. */
+  repliesBeforeSync: false,
+  /** A single server replies to a write before the operating system has it. */
+  repliesBeforeWrite: false,
+  /** A start reads the records that a reused file of a log has from its earlier use. */
+  readsReusedFiles: false,
 };
 
 export type Break = keyof typeof breaks;

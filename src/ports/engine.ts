@@ -112,7 +112,7 @@ export interface LogStep {
   before?: readonly Buffer[];
 }
 
-/** A longer step is written in parts of this many bytes. SQLite and its driver copy what they write four times. */
+/** The most bytes that are set aside for a step's entries before they are written. Large entries are not copied. */
 export const LOG_PART_BYTES = 4 * 1024 * 1024;
 
 /** Disk space, in bytes. */
@@ -141,8 +141,6 @@ export interface Backup {
 export interface Losses {
   /** One line of printable ASCII for each loss; empty if nothing is lost. */
   readonly findings: readonly string[];
-  /** The latest journal batch that is known to have been on disk before this start; 0 if that is unknown. */
-  readonly journalReached: number;
   /** The saved copies of files that were found damaged at startup. The engine continues without a part of each file. */
   readonly setAside: readonly string[];
   note(finding: string): Promise<void>;
@@ -166,14 +164,26 @@ export interface Engine {
   getMeta(name: string): Promise<Buffer | null>;
   setMeta(name: string, value: Buffer): Promise<void>;
 
-  /** Appends one batch. Resolves when the operating system has the batch, or under `always` when it is fsynced. */
+  /**
+   * Appends one batch. Resolves when the operating system has the batch, or under `always` when it is fsynced. Calls
+   * must not overlap, and the bytes must not change meanwhile.
+   */
   append(seq: number, bytes: Buffer, length: number): Promise<void>;
+  /**
+   * Hands one batch to the operating system before it returns. Returns false if the caller must use `append` instead, as
+   * for a large batch or a slow disk. Absent in an engine without files.
+   */
+  appendNow?(seq: number, bytes: Buffer, length: number): boolean;
   /** Sets the policy of all appends that are called after this. */
   setSync(policy: SyncPolicy): Promise<void>;
   /** Makes everything appended so far survive a power cut. */
   syncJournal(): Promise<void>;
-  /** Reads the journal in order, oldest first. A row that fails its checksum throws `DATA_DAMAGED`. */
-  readJournal(each: (row: JournalRow) => Promise<void>): Promise<void>;
+  /**
+   * Reads the journal, oldest first, which a start must do before it appends. Damage ends the journal, and is recorded in
+   * `losses`. Resolves with the number of the last batch, even if that is dropped. Later batches need higher numbers.
+   */
+  readJournal(each: (row: JournalRow) => Promise<void>): Promise<number>;
+  /** Drops the batches up to this number, so that no start finds them again. */
   dropJournal(upTo: number): Promise<void>;
 
   /** Begins a transaction of a checkpoint. Any number of `writeRows` follow, and then `commitRows`. */
@@ -235,9 +245,10 @@ export interface Engine {
 
   /**
    * Appends a step to a key group's log, and deletes that group's steps before `keepFrom`. The step is fsynced before
-   * the call resolves. The logs have their own file; if it is damaged, it is set aside and the logs start empty.
+   * the call resolves. The logs have their own files; if one is damaged, all are set aside and the logs start empty.
    */
   appendLog(step: LogStep, keepFrom: number): Promise<void>;
+  /** Reads the steps of all groups, which a start must do before it appends one. */
   readLogs(): Promise<LogStep[]>;
 
   /** Copies a consistent snapshot of everything into another directory. Reads, writes and checkpoints continue. */

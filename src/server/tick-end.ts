@@ -36,6 +36,12 @@ export class TickEnd implements OutputListener {
     this.routing.cluster.receiver.acks.onTickEnd();
   }
 
+  batchForWriters(): number {
+    const cluster = this.routing?.cluster;
+    const isSingle = cluster === undefined || cluster.status.isAlone || cluster.ring.layout === null;
+    return isSingle ? this.server.store.journal.storeNow() : 0;
+  }
+
   batchToAwait(): number {
     return this.routing === null ? this.server.store.journal.tickEnd() : this.routing.commit.batchToAwait();
   }

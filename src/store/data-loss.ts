@@ -76,6 +76,18 @@ export class DataLoss {
     if (to > this.settledUpTo) await this.note(`journal batches ${from} to ${to} are missing`);
   }
 
+  /**
+   * Takes note of a journal that has been read. It is a loss if the journal has dropped batches that the rows lack.
+   * @param covered the last batch that the rows or the journal have
+   * @param reached the last batch that the journal has had
+   */
+  async noteEnd(covered: number, reached: number): Promise<void> {
+    if (!this.isOpen && reached > Math.max(covered, this.settledUpTo))
+      await this.note(`the files end at journal batch ${covered}, and had reached ${reached}`);
+    // The engine records a damaged journal by itself.
+    this.update();
+  }
+
   /** Sets the reason why other nodes can't heal this node, or null if they can. */
   setWhyAlone(why: string | null): void {
     if (why === this.whyAlone) return;

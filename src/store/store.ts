@@ -280,12 +280,12 @@ export class Store {
   private async readJournal(meta: RowsMeta): Promise<void> {
     const started = this.options.clock.monotonic();
     let lastSeq = 0;
-    await this.engine.readJournal(async ({ seq, bytes }) => {
+    const reached = await this.engine.readJournal(async ({ seq, bytes }) => {
       // Batches are deleted only when the rows cover them, so a missing batch that is newer than the rows is lost data.
       if (seq !== lastSeq + 1 && (lastSeq > 0 || seq > meta.swapsUpTo + 1))
         await this.loss.noteGap((lastSeq || meta.swapsUpTo) + 1, seq - 1);
       lastSeq = seq;
-      this.journal.addToBacklog(seq, bytes.length);
+      this.journal.addToBacklog(bytes.length);
       await this.replay.addBatch(seq, bytes, seq > meta.swapsUpTo);
       const { heldBytes } = this.replay;
       if (!REPLAY_ROUND_BYTES.isExceededBy(heldBytes) && heldBytes <= this.keyCache.objectLimit * REPLAY_SHARE) return;
@@ -296,14 +296,13 @@ export class Store {
       // The packer's list of new objects would keep the unloaded keys alive.
       this.keyCache.pack();
     });
-    const end = Math.max(lastSeq, meta.swapsUpTo);
-    const reached = this.engine.losses?.journalReached ?? 0;
-    if (end < reached) await this.loss.note(`the files end at journal batch ${end}, and had reached ${reached}`);
+    const covered = Math.max(lastSeq, meta.swapsUpTo);
+    await this.loss.noteEnd(covered, reached);
     // The reserve must exist before the first write, because clients can fill a small disk within a second.
     await this.journal.checkFreeSpace();
     this.replay.endReading();
     this.replay.ms = this.options.clock.monotonic() - started;
-    this.journal.start(end);
+    this.journal.start(Math.max(covered, reached));
     await this.journal.attachments.open();
     if (this.options.sole === false) await this.replay.catchUpAll();
     if (this.keys.partitionsToReplay === 0) this.logReplayed();
@@ -522,14 +521,12 @@ export class Store {
 
   /**
    * Resets the flush floors of all databases to 0, so that older keys can arrive from other nodes. A checkpoint first
-   * removes the flushed keys from the files, so that they don't reappear. No flush may run meanwhile.
+   * removes the flushed keys and the flush from the files, so that neither reappears. No flush may run meanwhile.
    */
   async liftFloors(): Promise<void> {
     const { engine, checkpointer, keys } = this;
     if (keys.databases.every((db) => db.floor === 0)) return;
     await this.checkpointAll();
-    // The deletion of the journal's batches must be durable, or a replay would find the flush and apply it again.
-    await engine.syncJournal();
     await checkpointer.pauseDuring(async () => {
       const meta = { ...checkpointer.meta, floors: checkpointer.meta.floors.map(() => 0) };
       await changeRows(engine, async () => ({ 'rows.meta': Buffer.from(JSON.stringify(meta)) }));

@@ -10,8 +10,8 @@ import { z } from 'zod';
 import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/os/backup-checksums.ts';
 import { expectReadable } from '../../platform/os/backup-permissions.ts';
 import { readLosses } from '../../platform/os/loss-file.ts';
-import { DATA, JOURNAL, NODE } from '../../platform/sqlite/files.ts';
-import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
+import { DATA, hasLog, JOURNAL, NODE, OLD_JOURNAL, storeFilesIn } from '../../platform/sqlite/files.ts';
+import { markName } from '../../store/log/format.ts';
 
 export const CLUSTER_LIST = 'gramme-cluster.json';
 export const LIST_FORMAT = 1;
@@ -57,13 +57,6 @@ export async function verifiedNodeBackups(directory: string): Promise<string[]> 
   return found;
 }
 
-/** Returns the names of the files in a node's backup. Only a killed server's data directory has write-ahead logs. */
-export function filesOf(node: string): string[] {
-  return [NODE, JOURNAL, DATA]
-    .flatMap((name) => ['', '-wal', ...longSuffixes(path.join(node, name))].map((suffix) => name + suffix))
-    .filter((name) => fs.existsSync(path.join(node, name)));
-}
-
 async function checkNode(node: string): Promise<void> {
   const fileOf = (name: string) => path.join(node, name);
   const [loss] = await readLosses(node);
@@ -73,13 +66,17 @@ async function checkNode(node: string): Promise<void> {
     throw new Error(`${node} is a cluster's backup that was not finished: it has no ${CLUSTER_LIST}`);
   const checksums = hasChecksums ? checksumsIn(fs.readFileSync(fileOf(CHECKSUMS), 'latin1')) : new Map();
   if (checksums === null) throw new Error(`${node} is a backup that was not finished, or its ${CHECKSUMS} is damaged`);
-  for (const name of [DATA, JOURNAL, NODE, ...checksums.keys()]) {
-    if (!fs.existsSync(fileOf(name))) throw new Error(`${node} is not a backup, or not a whole one: it has no ${name}`);
-    // SQLite would accept an empty file as an empty database.
-    if (fs.statSync(fileOf(name)).size === 0) throw new Error(`${fileOf(name)} is damaged: it is empty`);
+  const lacks = (name: string) => new Error(`${node} is not a backup, or not a whole one: it has no ${name}`);
+  const isOld = fs.existsSync(fileOf(OLD_JOURNAL)) || checksums.has(OLD_JOURNAL);
+  for (const name of [DATA, isOld ? OLD_JOURNAL : markName(JOURNAL), NODE, ...checksums.keys()]) {
+    if (!fs.existsSync(fileOf(name))) throw lacks(name);
+    // SQLite would accept an empty file as an empty database. Only a log without records is empty.
+    if (fs.statSync(fileOf(name)).size === 0 && !name.endsWith('.log'))
+      throw new Error(`${fileOf(name)} is damaged: it is empty`);
   }
+  if (!isOld && !hasLog(node, JOURNAL)) throw lacks(JOURNAL);
   if (!hasChecksums) return;
-  for (const name of filesOf(node))
+  for (const name of storeFilesIn(node))
     if (checksums.get(name) !== (await checksumOf(fileOf(name))))
       throw new Error(`${fileOf(name)} is damaged: it is not what the backup wrote`);
 }

@@ -10,21 +10,21 @@ import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { makePrivateDirectory } from '../../platform/os/backup-permissions.ts';
-import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
 import { LOSS_FILE } from '../../platform/os/loss-file.ts';
 import { syncDirectory } from '../../platform/os/replace-file.ts';
 import { systemRandom } from '../../platform/os/system.ts';
 import { SqliteEngine } from '../../platform/sqlite/engine.ts';
-import { JOURNAL } from '../../platform/sqlite/files.ts';
+import { JOURNAL, storeFilesIn } from '../../platform/sqlite/files.ts';
 import { syncFile } from '../../platform/sqlite/sync-file.ts';
 import type { Log } from '../../ports/log.ts';
-import { filesOf, verifiedNodeBackups } from './backup-directory.ts';
+import { markName } from '../../store/log/format.ts';
+import { verifiedNodeBackups } from './backup-directory.ts';
 import { copyWritable, refuseIfInUse } from './salvage.ts';
 
 const CACHE_BYTES = 8 * 1024 * 1024;
 
 export async function restore(backup: string, directory: string): Promise<void> {
-  const [there] = fs.existsSync(directory) ? filesOf(directory) : [];
+  const [there] = storeFilesIn(directory).filter((name) => name !== markName(JOURNAL));
   if (there !== undefined) throw new Error(`${path.join(directory, there)} exists; restore into an empty directory`);
   const [node, ...others] = await verifiedNodeBackups(backup);
   if (others.length > 0)
@@ -37,15 +37,15 @@ export async function restore(backup: string, directory: string): Promise<void> 
   const remove = () => fs.rmSync(copy, { recursive: true, force: true });
   process.once('exit', remove);
   try {
-    for (const name of filesOf(node)) copyWritable(path.join(node, name), path.join(copy, name));
+    for (const name of storeFilesIn(node)) copyWritable(path.join(node, name), path.join(copy, name));
     await checkAndMark(copy).catch((error: Error) => {
       throw new Error(`${node} can't be restored: ${error.message.replace(/ and has been set aside.*/, '')}`);
     });
-    const names = filesOf(copy);
+    const names = storeFilesIn(copy);
     for (const name of names) await syncFile(path.join(copy, name));
     for (const name of names) fs.renameSync(path.join(copy, name), path.join(directory, name));
-    // These two files describe the data that has just been replaced, and do not apply to the restored files.
-    for (const name of [LOSS_FILE, JOURNAL + HIGH_WATER_SUFFIX]) fs.rmSync(path.join(directory, name), { force: true });
+    // This file describes the data that has just been replaced, and does not apply to the restored files.
+    fs.rmSync(path.join(directory, LOSS_FILE), { force: true });
     await syncDirectory(directory);
   } finally {
     remove();

@@ -28,13 +28,11 @@ import { BLOOM, BLOOM_ITEMS, INCREMENT, isModuleType, NONE, RAISED, STREAM, STRI
 import { documentText } from '../../crdt/documents/print.ts';
 import { endsOf, liveSiblings } from '../../crdt/strings/register.ts';
 import { PRIVATE_FILE_MODE } from '../../platform/os/backup-permissions.ts';
-import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
 import { readLosses } from '../../platform/os/loss-file.ts';
 import { systemClock, systemHost, systemRandom, systemTimers } from '../../platform/os/system.ts';
+import { SUFFIXES } from '../../platform/sqlite/conversion.ts';
 import { isInUse, SqliteEngine } from '../../platform/sqlite/engine.ts';
-import { GROUPS } from '../../platform/sqlite/files.ts';
-import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
-import { SYNC_MARK_SUFFIX } from '../../platform/sqlite/sync-mark.ts';
+import { DATA, hasLog, JOURNAL, longSuffixes, NODE, OLD_GROUPS, OLD_JOURNAL } from '../../platform/sqlite/files.ts';
 import type { Log } from '../../ports/log.ts';
 import { framePayload } from '../../rdb/encoding.ts';
 import { writeFilter } from '../../rdb/filters.ts';
@@ -44,14 +42,14 @@ import { firstBatch } from '../../store/disk/batch-loads.ts';
 import { readRecord } from '../../store/journal/records.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { REMOVES_NOTHING } from '../../store/keyspace/removal-rules.ts';
+import { logFiles } from '../../store/log/format.ts';
+import { GROUP_LOGS } from '../../store/log/group-logs.ts';
 import { fewerPartitions } from '../../store/memory/shard.ts';
 import { COUNTER, type StoredKey } from '../../store/memory/stored-key.ts';
 import { Store } from '../../store/store.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
 import { applyGroupEntries } from './group-entries.ts';
 
-const FILES = ['data.db', 'journal.db', 'node.db'];
-const SUFFIXES = ['', '-wal', HIGH_WATER_SUFFIX, SYNC_MARK_SUFFIX];
 const PARTITIONS = 1024;
 const DATABASES = 16;
 const LOAD_KEYS = 256;
@@ -129,23 +127,23 @@ function copyFiles(from: string, to: string, damage: string[]): void {
   const names = fs.readdirSync(from);
   const isBeside = (file: string) =>
     /-(wal|shm|\d+)$/.test(file) && names.includes(file.slice(0, file.lastIndexOf('-')));
-  let found = 0;
-  for (const name of FILES) {
+  const copy = (source: string, name = source) => copyWritable(path.join(from, source), path.join(to, name));
+  for (const log of [JOURNAL, GROUP_LOGS]) for (const name of logFiles(log, names)) copy(name);
+  let hasKeys = hasLog(from, JOURNAL);
+  for (const name of [DATA, OLD_JOURNAL, NODE, OLD_GROUPS]) {
     let source = name;
     if (!names.includes(name)) {
       // The name of a damaged file includes the time at which it was set aside, so sorting puts the latest last.
       const aside = names.filter((n) => n.startsWith(`${name}.damaged-`) && !isBeside(n)).sort();
-      if (aside.length === 0) continue;
+      if (aside.length === 0 || name === OLD_GROUPS || (name === OLD_JOURNAL && hasLog(from, JOURNAL))) continue;
       source = aside[aside.length - 1];
       damage.push(`there is no ${name}: ${source} is read instead`);
     }
-    if (name !== 'node.db') found++;
-    for (const suffix of [...SUFFIXES, ...longSuffixes(path.join(from, source))]) {
-      if (!names.includes(source + suffix)) continue;
-      copyWritable(path.join(from, source + suffix), path.join(to, name + suffix));
-    }
+    hasKeys ||= name === DATA || name === OLD_JOURNAL;
+    for (const suffix of [...SUFFIXES, ...longSuffixes(path.join(from, source))])
+      if (suffix !== '-shm' && names.includes(source + suffix)) copy(source + suffix, name + suffix);
   }
-  if (found === 0) throw new Error(`${from} is not a data directory: it has neither data.db nor journal.db`);
+  if (!hasKeys) throw new Error(`${from} is not a data directory: it has neither ${DATA} nor a journal`);
 }
 
 export async function refuseIfInUse(directory: string): Promise<void> {
@@ -212,16 +210,13 @@ export interface StoreCopy {
 export async function openSalvage(directory: string, work?: string): Promise<Salvage> {
   const copy = await openCopy(directory, work);
   for (const finding of await readLosses(directory)) copy.damage.push(`the node had lost data: ${finding}`);
-  return new Salvage(copy, await readGroupLogs(directory, copy));
+  return new Salvage(copy, await readGroupLogs(copy));
 }
 
 /** Brings the entries of the groups' logs into the copy. Resolves with the names of the keys that are in doubt. */
-async function readGroupLogs(directory: string, { store, directory: copy, damage }: StoreCopy): Promise<Set<string>> {
-  const names = SUFFIXES.map((suffix) => GROUPS + suffix).filter((name) => fs.existsSync(path.join(directory, name)));
-  if (!names.includes(GROUPS)) return new Set();
-  for (const name of names) copyWritable(path.join(directory, name), path.join(copy, name));
+function readGroupLogs({ store, damage }: StoreCopy): Promise<Set<string>> {
   return applyGroupEntries(store).catch((error) => {
-    damage.push(`${GROUPS} can't be read, so the latest writes to groups may be missing: ${String(error)}`);
+    damage.push(`${GROUP_LOGS} can't be read, so the latest writes to groups may be missing: ${String(error)}`);
     return new Set();
   });
 }

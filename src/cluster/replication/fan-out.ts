@@ -92,6 +92,7 @@ export class FanOut {
       (more ??= []).push(replicas);
       replicator.addReplicaSet(replicator.quorumBatch(), replicas);
     }
+    if (needsNoPeer(first) || more?.some(needsNoPeer)) this.store.journal.requireStore();
     const carriers = more === null ? null : carriersOf([first, ...more]);
     const name = more === null || request === null ? request : this.asSpread(request);
     for (let i = 0; i < count; i++) {
@@ -197,4 +198,9 @@ function carriersOf(replicaSets: readonly ReplicaSet[]): Map<ReplicaSet, Replica
     return { ...emptyReplicaSet(), targets, hintFor: targets.map(() => null), durable };
   };
   return new Map(replicaSets.map((replicas) => [replicas, othersThan(replicas)]));
+}
+
+/** Returns true if a write is acknowledged with this node's copy alone, as under `cluster-w 1`. */
+function needsNoPeer({ quotas }: ReplicaSet): boolean {
+  return quotas[0].need === 0;
 }

@@ -19,6 +19,8 @@ function resolve(c: CommandContext): void {
   const [first, ageMs] = [integer(argv, 3), integer(argv, 4)];
   if (first < 1 || first > MAX_NUMBER || ageMs < 0) throw NOT_AN_INTEGER;
   const requests = argv.strings(5).map((request) => Buffer.from(request, 'latin1'));
+  // The verdicts acknowledge writes, which the journal may not have yet.
+  client.output.mayHaveWritten = true;
   c.defer(
     server.sessions.resolve(client, argv.str(2), first, ageMs, requests).then((verdicts) => (out) => {
       out.array(verdicts.length);

@@ -11,7 +11,7 @@ export const CHECKSUMS = 'gramme-backup.sha256';
 
 const READ_BYTES = 1024 * 1024;
 /** Matches only the file names of a data directory, so that a crafted name can't point outside of the backup. */
-const LINE = /^([0-9a-f]{64}) {2}((?:data|node|journal)\.db|journal\.db-\d+)$/;
+const LINE = /^([0-9a-f]{64}) {2}((?:data|node|journal)\.db|journal(?:\.db-\d+|-\d+-[0-9a-f]{16}\.log|\.mark))$/;
 
 export async function checksumOf(file: string): Promise<string> {
   const hash = createHash('sha256');

@@ -8,24 +8,21 @@
 
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { pipeline } from 'node:stream/promises';
 import { GrammeError } from '../../base/errors.ts';
 import type { Backup } from '../../ports/engine.ts';
+import { LogBuilder } from '../../store/log/log-builder.ts';
 import { CHECKSUMS, checksumLine, checksumOf } from '../os/backup-checksums.ts';
 import { makePrivateDirectory, PRIVATE_FILE_MODE } from '../os/backup-permissions.ts';
 import { diskSpace } from '../os/disk-space.ts';
+import { DiskFolder } from '../os/log-folder.ts';
 import { replaceFile } from '../os/replace-file.ts';
-import { DATA, Handle, JOURNAL, NODE } from './files.ts';
+import { systemRandom } from '../os/system.ts';
+import { DATA, Handle, JOURNAL, NODE, storeFilesIn } from './files.ts';
 import type { JournalFile } from './journal-file.ts';
-import { parseLocation } from './long-batches.ts';
 import { syncFile } from './sync-file.ts';
 
 /** The name prefix of the subdirectories of the data directory in which backups wait to be downloaded. */
 const STAGED = 'backup-to-download-';
-/** The number of batches that one query copies. The journal can append new batches between the queries. */
-const PAGE_BATCHES = 16;
-/** The number of bytes that one read copies from a file of long batches. */
-const COPY_BYTES = 1024 * 1024;
 /** A backup on the same disk as the data must leave this many bytes free, or this share of a small disk. */
 const LEAVES_BYTES = 64 * 1024 * 1024;
 const LEAVES_SHARE = 1 / 8;
@@ -108,7 +105,7 @@ export class SqliteBackup implements Backup {
       await this.expectRoom();
       // The backup opens `data.db` by its path, so that path must still lead to the open file.
       await this.original.checkFiles();
-      this.original.journal.keepFor(this);
+      await this.original.journal.keepFor(this);
       const rows = new Handle(path.join(this.original.directory, DATA));
       await rows.open('copier');
       try {
@@ -123,7 +120,7 @@ export class SqliteBackup implements Backup {
 
   private async claim(): Promise<void> {
     await makePrivateDirectory(this.directory);
-    for (const file of [DATA, JOURNAL, NODE, CHECKSUMS].map((name) => this.fileOf(name)))
+    for (const file of [...storeFilesIn(this.directory), CHECKSUMS].map((name) => this.fileOf(name)))
       if (fs.existsSync(file)) throw new GrammeError('DATA_DIR', `${file} exists already; give an empty directory`);
     // The file is created exclusively, so the second of two backups into one directory fails here.
     await fs.promises.writeFile(this.fileOf(CHECKSUMS), '', { flag: 'wx', flush: true, mode: PRIVATE_FILE_MODE });
@@ -156,44 +153,18 @@ export class SqliteBackup implements Backup {
     });
   }
 
-  /** Copies the journal a few batches at a time, because clients' writes share the journal's only connection. */
+  /** Copies the batches that the journal has now, and verifies each. Clients go on writing meanwhile. */
   private async copyJournal(): Promise<void> {
-    const journal = this.original.journal.handle;
-    const [{ last }] = await journal.all<{ last: number }>('SELECT coalesce(max(seq), 0) AS last FROM batches');
-    const [{ sql }] = await journal.all<{ sql: string }>("SELECT sql FROM sqlite_master WHERE name = 'batches'");
-    const [{ user_version: version }] = await journal.all<{ user_version: number }>('PRAGMA user_version');
-    const longFiles = new Set<number>();
-    const copy = new Handle(await this.make(JOURNAL));
-    await copy.open('copier');
+    const copy = new LogBuilder(new DiskFolder(this.directory), JOURNAL, systemRandom);
+    for (const name of copy.names) await this.make(name);
     try {
-      await copy.exec(
-        `PRAGMA page_size = ${await journal.pageBytes()}; PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF; BEGIN; ${sql}; PRAGMA user_version = ${version}`,
-      );
-      for (let after = -1; after < last;) {
+      const last = await this.original.journal.read(({ seq, bytes }) => {
         this.expectWanted();
-        const rows = await journal.all<{ seq: number; crc: number; bytes: Buffer | string }>(
-          'SELECT seq, crc, bytes FROM batches WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?',
-          after,
-          last,
-          PAGE_BATCHES,
-        );
-        for (const { seq, crc, bytes } of rows) {
-          if (typeof bytes === 'string') longFiles.add(parseLocation(bytes).file);
-          await copy.run('INSERT INTO batches (seq, crc, bytes) VALUES (?, ?, ?)', seq, crc, bytes);
-        }
-        after = rows.at(-1)?.seq ?? last;
-      }
-      await copy.exec('COMMIT');
+        return copy.add(seq, [bytes]);
+      });
+      await copy.finish(last);
     } finally {
       await copy.close();
-    }
-    for (const first of longFiles) {
-      // `copyFile` would give the copy the mode of the original.
-      const file = await this.make(`${JOURNAL}-${first}`);
-      await pipeline(
-        fs.createReadStream(`${journal.file}-${first}`, { highWaterMark: COPY_BYTES }),
-        fs.createWriteStream(file),
-      );
     }
   }
 

@@ -1,6 +1,6 @@
 /**
  * Manages the engine's use of disk space. It keeps the reserve (`os/disk-reserve`) and releases it when a write finds
- * the disk full, limits the write-ahead logs on a small disk, and returns empty pages of `data.db` to the system.
+ * the disk full, limits the logs on a small disk, and returns empty pages of `data.db` to the system.
  */
 
 import * as fs from 'node:fs';
@@ -89,10 +89,10 @@ export class DiskRoom {
     return this.free < 2 * (sizeOf(this.data.file) + sizeOf(`${this.data.file}-wal`));
   }
 
-  /** Empties a write-ahead log while its file has room for the pages. No transaction may be open. */
-  async giveUpLog(handle = this.data, mode: 'TRUNCATE' | 'PASSIVE' = 'TRUNCATE'): Promise<void> {
-    if (sizeOf(`${handle.file}-wal`) <= this.free * FREE_SHARE) return;
-    await this.withReserve(() => handle.exec(`PRAGMA wal_checkpoint(${mode})`)).catch(() => {});
+  /** Empties the write-ahead log while `data.db` has room for its pages. No transaction may be open. */
+  async giveUpLog(): Promise<void> {
+    if (sizeOf(`${this.data.file}-wal`) <= this.free * FREE_SHARE) return;
+    await this.withReserve(() => this.data.exec('PRAGMA wal_checkpoint(TRUNCATE)')).catch(() => {});
   }
 
   /**

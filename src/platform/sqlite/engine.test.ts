@@ -10,6 +10,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { after, mock } from 'node:test';
+import { journalFiles, journalWith } from '../../../compat-tests/durability/journal-files.ts';
 import { eventually } from '../../../compat-tests/harness/waiting.ts';
 import { GrammeError, type OperatorCode } from '../../base/errors.ts';
 import type { KeyRow, RowBatch } from '../../ports/engine.ts';
@@ -17,6 +18,7 @@ import { TooManyBytes } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { longTest, test } from '../../sim/effort.ts';
 import { readRange } from '../../store/disk/pages.ts';
+import { CHECKSUMS, checksumsIn } from '../os/backup-checksums.ts';
 import { DiskReserve } from '../os/disk-reserve.ts';
 import { DiskRoom } from './disk-room.ts';
 import { SqliteEngine } from './engine.ts';
@@ -38,6 +40,7 @@ function freshDirectory(): string {
 async function open(directory: string): Promise<SqliteEngine> {
   const engine = new SqliteEngine({ directory, log: NO_LOG, cacheBytes: 4 * MB });
   await engine.open();
+  await engine.readJournal(async () => {});
   return engine;
 }
 
@@ -48,6 +51,9 @@ async function sql(file: string, text: string): Promise<void> {
   await connection.exec(text);
   await connection.close();
 }
+
+const besideJournal = (directory: string) =>
+  fs.readdirSync(directory).filter((name) => !journalFiles(directory).includes(path.join(directory, name)));
 
 function isCode(code: OperatorCode, message: RegExp): (error: unknown) => boolean {
   return (error) => {
@@ -140,16 +146,6 @@ test('the journal is read in order, drops batches up to a number, and survives a
   await engine.close();
 });
 
-test('the buffer of an append may be changed at once', async () => {
-  const engine = await open(freshDirectory());
-  const buf = Buffer.from('first');
-  const first = engine.append(1, buf, 5);
-  buf.write('other');
-  await first;
-  assert.deepEqual(await journal(engine), [[1, 'first']]);
-  await engine.close();
-});
-
 for (const policy of ['always', 'everysec', 'no'] as const) {
   test(`appends under ${policy} survive without a close`, async () => {
     const directory = freshDirectory();
@@ -190,19 +186,20 @@ async function withoutLog(directory: string, name: string): Promise<SqliteEngine
   return open(copy);
 }
 
-test('after a failed fsync of the journal, the next one writes again what the system may have dropped', async () => {
+test('after a failed fsync of the journal, the next one writes again what the system may have dropped', async (t) => {
   const directory = freshDirectory();
   const engine = await open(directory);
   await append(engine, 1, 'one');
   await failsToSync(() => engine.syncJournal());
   await append(engine, 2, 'two');
+  const file = journalWith(directory);
+  const { mock: writes } = t.mock.method((await import('node:fs')).default, 'writev');
+  syncBuiltinESMExports();
   await engine.syncJournal();
-  const left = await withoutLog(directory, 'journal.db');
-  assert.deepEqual(await journal(left), [
-    [1, 'one'],
-    [2, 'two'],
-  ]);
-  await left.close();
+  const written = writes.calls.map(({ arguments: [, parts] }) => Buffer.concat(parts as Buffer[]));
+  writes.restore();
+  syncBuiltinESMExports();
+  assert.ok(written.some((bytes) => bytes.equals(fs.readFileSync(file))));
   await append(engine, 3, 'three');
   await engine.syncJournal();
   assert.equal((await journal(engine)).length, 3);
@@ -221,22 +218,27 @@ test('after a failed fsync of rows, the next one writes them again', async () =>
   await engine.close();
 });
 
-test('a batch that fails its checksum is reported, and the file is set aside', async () => {
+test('a batch that fails its checksum ends the journal, is recorded as a loss, and is kept in a copy', async () => {
   const directory = freshDirectory();
   let engine = await open(directory);
-  for (let seq = 1; seq <= 100; seq++) await append(engine, seq, `batch ${seq}`);
+  for (let seq = 1; seq <= 100; seq++) await append(engine, seq, `batch ${seq} `.repeat(200));
+  await engine.syncJournal();
   await engine.close();
-  await sql(path.join(directory, 'journal.db'), "UPDATE batches SET bytes = CAST('batch 7x' AS BLOB) WHERE seq = 77");
-  const size = fs.statSync(path.join(directory, 'journal.db')).size;
+  const [file, later] = [journalWith(directory, 'batch 7 '), journalWith(directory, 'batch 100 ')];
+  assert.notEqual(file, later);
+  const bytes = fs.readFileSync(file);
+  bytes[bytes.indexOf('batch 7 ')] ^= 1;
+  fs.writeFileSync(file, bytes);
   engine = await open(directory);
-  await assert.rejects(journal(engine), isCode('DATA_DAMAGED', /batch 77 .*set aside as journal\.db\.damaged-/));
-  assert.equal(engine.losses.setAside.length, 1);
-  assert.equal(fs.statSync(path.join(directory, engine.losses.setAside[0])).size, size);
-  assert.ok(!fs.existsSync(path.join(directory, 'journal.db')));
+  assert.equal((await journal(engine)).length, 6);
+  assert.match(engine.losses.findings.join(), /^the journal is damaged behind batch 6/);
+  const [aside] = engine.losses.setAside.map((name) => path.join(directory, name));
+  assert.deepEqual(fs.readFileSync(aside), bytes);
+  assert.ok(fs.readFileSync(aside.replace(file, later)).includes('batch 100 '));
   await engine.close();
 });
 
-for (const name of ['data.db', 'journal.db', 'node.db']) {
+for (const name of ['data.db', 'node.db']) {
   test(`a ${name} that is no database is reported and set aside, and the next start begins without it`, async () => {
     const directory = freshDirectory();
     let engine = await open(directory);
@@ -268,15 +270,6 @@ test('a file that can not be opened is named, and is not set aside', async () =>
   await assert.rejects(engine.open(), isCode('IO', /can't open .*journal\.db/));
   await engine.close();
   assert.deepEqual(engine.losses.setAside, []);
-});
-
-test('a file without its table is reported', async () => {
-  const directory = freshDirectory();
-  await (await open(directory)).close();
-  await sql(path.join(directory, 'journal.db'), 'DROP TABLE batches');
-  const engine = await open(directory);
-  await assert.rejects(journal(engine), isCode('DATA_DAMAGED', /no such table/));
-  await engine.close();
 });
 
 test('key rows are put, replaced and deleted, and may hold any bytes', async () => {
@@ -526,7 +519,7 @@ test('a staged backup has the batches that checkpoints drop before it is sealed,
   assert.deepEqual(await journal(engine), [[3, 'three']]);
   const copy = freshDirectory();
   fs.mkdirSync(copy);
-  for (const name of ['data.db', 'journal.db', 'journal.db-2', 'node.db'])
+  for (const name of checksumsIn(String(await backup.read(CHECKSUMS, 0, MB)))!.keys())
     fs.writeFileSync(path.join(copy, name), await backup.read(name, 0, MB));
   await assert.rejects(backup.read('../node.db', 0, MB), /no such file/);
   const other = await open(copy);
@@ -537,7 +530,7 @@ test('a staged backup has the batches that checkpoints drop before it is sealed,
   ]);
   await other.close();
   await engine.close();
-  assert.deepEqual(fs.readdirSync(directory).sort(), ['data.db', 'journal.db', 'node.db']);
+  assert.deepEqual(besideJournal(directory), ['data.db', 'node.db']);
 });
 
 longTest('keys are read while a backup copies the rows', async () => {
@@ -568,7 +561,7 @@ test('a backup that was not finished is not opened, and one that a crash has lef
   const directory = freshDirectory();
   fs.mkdirSync(path.join(directory, 'backup-to-download-abc'), { recursive: true });
   await (await open(directory)).close();
-  assert.deepEqual(fs.readdirSync(directory).sort(), ['data.db', 'journal.db', 'node.db']);
+  assert.deepEqual(besideJournal(directory), ['data.db', 'node.db']);
   fs.writeFileSync(path.join(directory, 'gramme-backup.sha256'), '');
   await assert.rejects(open(directory), isCode('DATA_DIR', /not finished/));
 });
@@ -584,7 +577,7 @@ test('a page of rows ends at a number of rows, and is refused beyond a number of
   await engine.close();
 });
 
-for (const name of ['data.db', 'journal.db', 'node.db']) {
+for (const name of ['data.db', 'node.db']) {
   test(`a ${name} of a newer version is refused and left alone`, async () => {
     const directory = freshDirectory();
     await (await open(directory)).close();
@@ -599,13 +592,13 @@ for (const name of ['data.db', 'journal.db', 'node.db']) {
   });
 }
 
-test('node.db has a schema that 0.5.0 refuses, and the other files keep theirs', async () => {
+test('the files have a schema that 0.10.0 refuses', async () => {
   const directory = freshDirectory();
   // SQLite keeps `user_version` at this offset of a file.
   const schemaOf = (name: string) => fs.readFileSync(path.join(directory, name)).readUInt32BE(60);
   for (let starts = 0; starts < 2; starts++) {
     await (await open(directory)).close();
-    assert.deepEqual(['node.db', 'journal.db', 'data.db'].map(schemaOf), [7, 6, 6]);
+    assert.deepEqual(['node.db', 'data.db'].map(schemaOf), [8, 8]);
   }
 });
 
@@ -755,51 +748,26 @@ test('on a tight disk all entries of keys that a transaction names twice are del
   await engine.close();
 });
 
-test('on a tight disk the journal takes the pages of its log before the room is measured', async (t) => {
-  t.mock.getter(DiskRoom.prototype, 'free', () => MB);
-  const directory = freshDirectory();
-  const engine = await open(directory);
-  for (let seq = 1; seq <= 10; seq++) await engine.append(seq, Buffer.alloc(100_000), 100_000);
-  await engine.keepRoom();
-  assert.ok(fs.statSync(path.join(directory, 'journal.db')).size > 1_000_000);
-  await engine.close();
-});
-
 for (const policy of ['everysec', 'always'] as const)
-  test(`the journal returns its empty pages only on a full disk, and keeps its batches, under ${policy}`, async (t) => {
-    let room = { reserved: MB, free: 3 * MB };
+  test(`the journal returns its spare files only on a full disk, and keeps its batches, under ${policy}`, async (t) => {
+    const room = { reserved: MB, free: 3 * MB };
     t.mock.method(DiskReserve.prototype, 'keep', async () => room);
-    t.mock.getter(DiskRoom.prototype, 'free', () => room.free);
     const directory = freshDirectory();
-    const isLarge = () => fs.statSync(path.join(directory, 'journal.db')).size > 2 * MB;
-    const batchesOf = async (engine: SqliteEngine) => {
-      const batches: string[] = [];
-      await engine.readJournal(async ({ seq, bytes }) => void batches.push(`${seq}: ${bytes.length} of ${bytes[0]}`));
-      return batches;
-    };
     let engine = await open(directory);
-    await batchesOf(engine);
-    for (let seq = 1; seq <= 30; seq++) await engine.append(seq, Buffer.alloc(100_000, seq), 100_000);
-    await engine.dropJournal(29);
-    await engine.keepRoom();
-    assert.ok(isLarge(), 'the disk has room');
-    await engine.close();
-
-    room = { reserved: MB, free: 2 * MB };
-    engine = await open(directory);
-    await engine.keepRoom();
-    assert.ok(isLarge(), 'the journal has not been verified');
-    await batchesOf(engine);
     await engine.setSync(policy);
+    const bytes = async () => (await engine.size()).journal;
+    for (let seq = 1; seq <= 30; seq++) await append(engine, seq, 'x'.repeat(100_000));
+    await engine.dropJournal(30);
     await engine.keepRoom();
-    assert.ok(!isLarge());
-    await engine.append(31, Buffer.alloc(10, 31), 10);
-    await engine.syncJournal();
-
+    assert.ok((await bytes()) > 2 * MB, 'the disk has room');
+    room.free = 2 * MB;
+    await engine.keepRoom();
+    assert.ok((await bytes()) < MB / 8);
+    await append(engine, 31, 'last');
     const afterKill = freshDirectory();
     fs.cpSync(directory, afterKill, { recursive: true });
     await engine.close();
     engine = await open(afterKill);
-    assert.deepEqual(await batchesOf(engine), ['30: 100000 of 30', '31: 10 of 31']);
+    assert.deepEqual([await journal(engine), engine.losses.findings], [[[31, 'last']], []]);
     await engine.close();
   });

@@ -1,9 +1,9 @@
 /**
- * The `sqlite` engine: stores a node's data in the SQLite files of its data directory (docs/internals/STORAGE.md).
+ * The `sqlite` engine: stores a node's data in the files of its data directory (docs/internals/STORAGE.md).
  *
- * `data.db` holds the rows, `journal.db` the journal, and `node.db` small named values. Each is in WAL mode and has one
- * writer. This file opens and closes them, and runs the transactions of checkpoints. It delegates the journal to
- * `journal-file`, `node.db` to `node-file` and disk space to `disk-room`, and inherits the reads of rows from
+ * `data.db` holds the rows, and `node.db` small named values. Each is in WAL mode and has one writer. This file opens
+ * and closes all files, and runs the transactions of checkpoints. It delegates the journal to `journal-file`, the groups'
+ * logs to `group-files`, `node.db` to `node-file` and disk space to `disk-room`, and inherits the reads of rows from
  * `row-reader`.
  */
 
@@ -11,6 +11,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { GrammeError } from '../../base/errors.ts';
 import { CHECK_PAGES_BYTES } from '../../base/limits.ts';
+import { sumOf } from '../../base/lists.ts';
 import type {
   Backup,
   Engine,
@@ -25,30 +26,17 @@ import type {
   SyncPolicy,
 } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
+import { logFiles } from '../../store/log/format.ts';
 import { makePrivateDirectory } from '../os/backup-permissions.ts';
 import { type BackupSource, clearBackups, expectFinished, SqliteBackup } from './backup.ts';
+import { Conversion } from './conversion.ts';
 import { MAKE_NUMBERS } from './digits.ts';
 import { DiskRoom, isShortOf, sizeOf } from './disk-room.ts';
-import {
-  confirmed,
-  DATA,
-  DATA_PAGE_BYTES,
-  DataFiles,
-  GROUPS,
-  Handle,
-  hasStoreFiles,
-  isCorrupt,
-  JOURNAL,
-  JOURNAL_PAGE_BYTES,
-  LOCK,
-  NODE,
-  SYNCED_JOURNAL_PAGE_BYTES,
-} from './files.ts';
-import { GroupLogsFile, MAX_WAL_PAGES } from './group-logs.ts';
+import { confirmed, DATA, DATA_PAGE_BYTES, DataFiles, Handle, isCorrupt, JOURNAL, LOCK, NODE } from './files.ts';
+import { GroupFiles } from './group-files.ts';
 import { HintsFile } from './hints.ts';
 import { JournalFile } from './journal-file.ts';
 import { sqliteDriver } from './libraries.ts';
-import { longSuffixes } from './long-batches.ts';
 import { isSound, putMeta, readMeta } from './meta.ts';
 import { IDENTITY, NodeFile } from './node-file.ts';
 import { RowReader } from './row-reader.ts';
@@ -56,11 +44,8 @@ import { addNewColumns, clearDatabase, DATA_SCHEMA, deleteOrphans, moveRows, typ
 import { WalRecovery } from './wal-recovery.ts';
 import { WalSync } from './wal-sync.ts';
 
-/**
- * The write-ahead log of `groups.db` gets the usual share of the disk divided by this, so that it fits into the
- * reserve.
- */
-const GROUP_LOG_DIVISOR = 8;
+/** A log has several files at a time, so each gets the share of the disk for one log divided by this. */
+const LOG_FILE_DIVISOR = 16;
 /** The named value of `data.db` that lists the deleted keys whose entry rows are still there. */
 const ORPHANS = 'rows.orphans';
 
@@ -73,8 +58,6 @@ export interface SqliteOptions {
    * True if the directory is a damaged copy that is being salvaged. A damaged named value is then logged and ignored.
    */
   isSalvage?: boolean;
-  /** The fsync policy at the start. It decides the page size of a new journal, and `setSync` applies it. */
-  sync?: SyncPolicy;
 }
 
 /**
@@ -107,7 +90,7 @@ export class SqliteEngine extends RowReader implements Engine {
   private readonly journal: JournalFile;
   private readonly node: NodeFile;
   private readonly hints: HintsFile;
-  private readonly groupLogs: GroupLogsFile;
+  private readonly groups: GroupFiles;
   private readonly files: DataFiles;
   private readonly options: SqliteOptions;
   private readonly dataWal: WalSync;
@@ -129,16 +112,15 @@ export class SqliteEngine extends RowReader implements Engine {
   constructor(options: SqliteOptions) {
     super();
     this.options = options;
-    const pageBytes = options.sync === 'always' ? SYNCED_JOURNAL_PAGE_BYTES : JOURNAL_PAGE_BYTES;
-    this.files = new DataFiles(options.directory, options.log, pageBytes);
+    this.files = new DataFiles(options.directory, options.log);
     this.data = this.files.handle(DATA);
     this.reader = this.files.handle(DATA);
     this.dataWal = new WalSync(this.data);
     this.node = new NodeFile(this.files);
     this.hints = new HintsFile(this.files);
-    this.groupLogs = new GroupLogsFile(this.files);
+    this.groups = new GroupFiles(this.files);
     this.room = new DiskRoom(options.directory, this.data, () => this.listener?.onDiskFull());
-    this.journal = new JournalFile(this.files, this.room, this.node);
+    this.journal = new JournalFile(this.files);
   }
 
   listen(listener: EngineListener): void {
@@ -155,61 +137,63 @@ export class SqliteEngine extends RowReader implements Engine {
     }
     expectFinished(directory);
     this.room.makeWayForStart();
-    const isNew = !hasStoreFiles(directory);
     await this.node.open();
     fs.writeFileSync(path.join(directory, LOCK), String(process.pid));
     this.owner = true;
     clearBackups(directory);
     const [{ version }] = await this.node.handle.all<{ version: string }>('SELECT sqlite_version() AS version');
     this.options.log.info({ sqlite: version, driver: (await sqliteDriver()).name }, 'the data directory is open');
-    await this.files.readLosses(isNew);
+    await this.files.readLosses();
     // A node's identity is stored only after all files have been created. So if it exists, a missing file was lost.
     if ((await this.metaOf(this.node.handle)).has(IDENTITY))
       for (const name of [JOURNAL, DATA]) if (await this.files.isGone(name)) await this.files.noteGone(name);
-    await this.groupLogs.giveUpWithout([JOURNAL, DATA]);
-    for (const name of [JOURNAL, DATA]) await new WalRecovery(this.files, name).recover(this.node.syncingOf(name));
-    await this.journal.open();
+    // The groups' logs assume that the store has its data.
+    for (const name of [JOURNAL, DATA])
+      if (await this.files.isGone(name)) await this.groups.setAside(`${name} is missing`);
+    await new WalRecovery(this.files, DATA).recover(this.node.syncingOf(DATA));
     await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL', addNewColumns);
+    await new Conversion(this.files, this.node, this.groups, this.room).run();
+    await this.room.withReserve(() => this.data.raiseSchema());
     await this.room.giveUpLog();
     await this.room.letShrink();
     this.orphans = (await this.metaOf(this.data)).get(ORPHANS);
-    for (const name of [NODE, JOURNAL, DATA]) this.inodes.set(name, fs.statSync(path.join(directory, name)).ino);
+    for (const name of [NODE, DATA]) this.inodes.set(name, fs.statSync(path.join(directory, name)).ino);
     await this.room.measure();
     const dataWalPages = this.room.walPages(8000, DATA_PAGE_BYTES);
     await this.data.exec(
       `PRAGMA cache_size = -${Math.ceil(this.options.cacheBytes / 1024)}; PRAGMA wal_autocheckpoint = ${dataWalPages}; PRAGMA journal_size_limit = ${dataWalPages * DATA_PAGE_BYTES * 2}; PRAGMA temp_store = MEMORY; ${MAKE_NUMBERS}`,
     );
-    await this.journal.fitToDisk();
-    this.groupLogs.walPages = this.room.walPages(MAX_WAL_PAGES, GROUP_LOG_DIVISOR * 4096);
     await this.openReader(this.options.cacheBytes);
   }
 
   async keepRoom(): Promise<Room> {
     await this.checkFiles();
-    void this.journal.saveHighWater();
-    // The journal's log keeps its file for reuse. But its pages must not hide how much room the journal needs.
-    await this.room.giveUpLog(this.journal.handle, 'PASSIVE');
     if (this.orphans && !this.data.isTaken) await this.data.inTurn(() => this.deleteOrphans()).catch(() => {});
     const room = await this.room.keep();
-    const hasShrunk = isShortOf(room) && (await this.journal.shrink().catch(() => false));
-    return hasShrunk ? this.room.keep() : room;
+    const [fileBytes, isShort] = [this.room.maxLogBytes / LOG_FILE_DIVISOR, isShortOf(room)];
+    await Promise.allSettled([this.journal.fit(fileBytes, !isShort), this.groups.logs.log.fit(fileBytes, !isShort)]);
+    return isShort ? this.room.keep() : room;
   }
 
   /** Throws if a file was deleted or moved. Writes to such a file still succeed, but their data would be lost. */
   private async checkFiles(): Promise<void> {
     const { directory } = this.options;
     const files = [...this.inodes];
+    const inJournal = () => this.journal.log.files.map(({ name }) => name);
+    const expected = inJournal();
     // The calls run together, so that their results wake the event loop only once.
-    const found = await Promise.all(
-      files.map(([name]) => fs.promises.stat(path.join(directory, name)).catch(() => null)),
+    const [listed, found] = await Promise.all([
+      fs.promises.readdir(directory).catch(() => expected),
+      Promise.all(files.map(([name]) => fs.promises.stat(path.join(directory, name)).catch(() => null))),
+    ]);
+    const gone =
+      files.find(([, inode], i) => found[i]?.ino !== inode)?.[0] ??
+      expected.find((name) => !listed.includes(name) && inJournal().includes(name));
+    if (gone === undefined) return;
+    throw new GrammeError(
+      'DATA_GONE',
+      `${path.join(directory, gone)} was deleted or moved while the server runs: save its keys with 'gramme export', then start it again`,
     );
-    for (const [i, [name, inode]] of files.entries()) {
-      if (found[i]?.ino === inode) continue;
-      throw new GrammeError(
-        'DATA_GONE',
-        `${path.join(directory, name)} was deleted or moved while the server runs: save its keys with 'gramme export', then start it again`,
-      );
-    }
   }
 
   async close(): Promise<void> {
@@ -218,9 +202,9 @@ export class SqliteEngine extends RowReader implements Engine {
     await this.reader.close();
     await this.data.inTurn(() => this.data.close());
     await this.dataWal.close();
-    await this.journal.close();
+    await this.journal.log.close();
     await this.hints.close();
-    await this.groupLogs.close();
+    await this.groups.logs.close();
     await this.node.close();
     if (this.owner) fs.rmSync(path.join(this.options.directory, LOCK), { force: true });
     this.owner = false;
@@ -239,11 +223,11 @@ export class SqliteEngine extends RowReader implements Engine {
   }
 
   appendLog(step: LogStep, keepFrom: number): Promise<void> {
-    return this.room.withReserve(() => this.groupLogs.append(step, keepFrom));
+    return this.room.withReserve(() => this.groups.logs.append(step, keepFrom));
   }
 
   readLogs(): Promise<LogStep[]> {
-    return this.groupLogs.read(this.node.syncingOf(GROUPS));
+    return this.groups.read();
   }
 
   get losses(): Losses {
@@ -277,28 +261,29 @@ export class SqliteEngine extends RowReader implements Engine {
   // ------------------------------------------------------------------ journal
 
   append(seq: number, bytes: Buffer, length: number): Promise<void> {
-    return this.room.withReserve(() => this.journal.append(seq, bytes, length));
+    return this.room.withReserve(() => this.journal.log.append(seq, [bytes.subarray(0, length)]));
   }
 
-  setSync(policy: SyncPolicy): Promise<void> {
-    return this.journal.setSync(policy);
+  appendNow(seq: number, bytes: Buffer, length: number): boolean {
+    return this.journal.log.appendNow(seq, bytes, length);
+  }
+
+  async setSync(policy: SyncPolicy): Promise<void> {
+    this.journal.log.syncsEach = policy === 'always';
   }
 
   syncJournal(): Promise<void> {
-    return this.journal.sync();
+    return this.journal.log.sync();
   }
 
-  async readJournal(each: (row: JournalRow) => Promise<void>): Promise<void> {
-    await this.journal.read(each);
-    // Reading may reopen the journal. From now on the write-ahead logs stay the same files.
-    for (const name of [`${JOURNAL}-wal`, `${DATA}-wal`]) {
-      const found = fs.statSync(path.join(this.options.directory, name), { throwIfNoEntry: false });
-      if (found !== undefined) this.inodes.set(name, found.ino);
-    }
+  async readJournal(each: (row: JournalRow) => Promise<void>): Promise<number> {
+    const found = fs.statSync(`${this.data.file}-wal`, { throwIfNoEntry: false });
+    if (found !== undefined) this.inodes.set(`${DATA}-wal`, found.ino);
+    return this.journal.read(each);
   }
 
   dropJournal(upTo: number): Promise<void> {
-    return this.journal.drop(upTo);
+    return this.room.withReserve(() => this.journal.drop(upTo));
   }
 
   // ------------------------------------------------------------------ rows
@@ -425,7 +410,11 @@ export class SqliteEngine extends RowReader implements Engine {
   }
 
   async size(): Promise<{ data: number; journal: number }> {
-    const bytes = (file: string) => ['', '-wal', ...longSuffixes(file)].reduce((sum, x) => sum + sizeOf(file + x), 0);
-    return { data: bytes(this.data.file), journal: bytes(this.journal.handle.file) };
+    const { directory } = this.options;
+    const journal = logFiles(JOURNAL, await fs.promises.readdir(directory).catch(() => []));
+    return {
+      data: sizeOf(this.data.file) + sizeOf(`${this.data.file}-wal`),
+      journal: sumOf(journal, (name) => sizeOf(path.join(directory, name))),
+    };
   }
 }

@@ -22,14 +22,12 @@ export function readMeta(file: Handle): Promise<MetaRow[]> {
 }
 
 export function putMeta(file: Handle, name: string, value: Buffer): Promise<void> {
-  return putMetas(file, { [name]: value });
-}
-
-/** Stores several values with one statement, and so atomically. */
-export function putMetas(file: Handle, values: Record<string, Buffer>): Promise<void> {
-  const rows = Object.entries(values).map(([name, value]) => [name, value, checksumOf(name, value)]);
-  const sql = `INSERT OR REPLACE INTO meta (name, value, crc) VALUES ${rows.map(() => '(?, ?, ?)').join(', ')}`;
-  return file.run(sql, ...rows.flat());
+  return file.run(
+    'INSERT OR REPLACE INTO meta (name, value, crc) VALUES (?, ?, ?)',
+    name,
+    value,
+    checksumOf(name, value),
+  );
 }
 
 /** Schema 4 adds a column to the tables that a file has. Rows of keys get their checksum when they are written next. */

@@ -1,17 +1,23 @@
 /**
  * `node.db`: stores the node's named values, each with an fsync, and holds the lock on the data directory.
  *
- * The file also says how the node's write-ahead logs are fsynced, which a start needs to check them (`wal-check`). That
- * can't be left to a sync mark, which a power cut may take back. The value `syncing` is stored in one transaction with
- * the identity, and names the identity's checksum. Every start changes the identity, so the value becomes void when a
- * release up to 0.8.0 runs on the directory.
- *
- * A change to `appendfsync always` first fsyncs the journal, and then stores `syncing`. A change from `always` first
- * stores the value, and then stops the fsyncs.
+ * The file's schema is that of the whole directory (`conversion.ts`). Up to schema 7, its value `syncing` says how the
+ * write-ahead logs were fsynced, which a start needs to check them (`wal-check`). That value names the checksum of the
+ * identity, which every start changes. So it is void if a release up to 0.8.0 has run on the directory since.
  */
 import { crc32 } from 'node:zlib';
-import { confirmed, DATA, type DataFiles, type Handle, isCorrupt, JOURNAL, NODE } from './files.ts';
-import { isSound, META_SCHEMA, putMetas, readMeta } from './meta.ts';
+import {
+  confirmed,
+  DATA,
+  type DataFiles,
+  type Handle,
+  isCorrupt,
+  JOURNAL,
+  NODE,
+  OLD_JOURNAL,
+  SCHEMA_VERSION,
+} from './files.ts';
+import { isSound, META_SCHEMA, putMeta, readMeta } from './meta.ts';
 import type { Syncing } from './wal-check.ts';
 import { WalRecovery } from './wal-recovery.ts';
 import { WalSync } from './wal-sync.ts';
@@ -19,19 +25,15 @@ import { WalSync } from './wal-sync.ts';
 export const IDENTITY = 'identity';
 const SYNCING = 'syncing';
 
-/** The ways in which this release fsyncs the journal's log. */
-export type JournalSyncing = Exclude<Syncing, 'unknown'>;
-
-const formatSyncing = (syncing: JournalSyncing, identity: Buffer | undefined) =>
+const formatSyncing = (syncing: Syncing, identity: Buffer | undefined) =>
   Buffer.from(`${syncing} ${identity === undefined ? 0 : crc32(identity)}`);
 
 export class NodeFile {
   readonly handle: Handle;
-  /** How the journal's log was fsynced before this start. */
+  /** True until the directory has the present schema. */
+  isOld = true;
+  /** How the write-ahead log of an old journal was fsynced. */
   private earlier: Syncing = 'unknown';
-  /** How the journal's log is fsynced now, as far as the file says. */
-  journalSyncing: JournalSyncing = 'sometimes';
-  private identity: Buffer | undefined;
   private readonly files: DataFiles;
   private readonly wal: WalSync;
 
@@ -64,40 +66,35 @@ export class NodeFile {
       return [];
     });
     const values = new Map(rows.filter(isSound).map(({ name, value }) => [name, value]));
-    this.identity = values.get(IDENTITY);
+    const identity = values.get(IDENTITY);
     const stored = (['each-commit', 'sometimes'] as const).find((syncing) =>
-      values.get(SYNCING)?.equals(formatSyncing(syncing, this.identity)),
+      values.get(SYNCING)?.equals(formatSyncing(syncing, identity)),
     );
-    this.journalSyncing = stored ?? 'sometimes';
+    this.isOld = (await this.handle.schema()) < SCHEMA_VERSION;
     // No release has served from a directory without an identity.
-    this.earlier = stored ?? (this.identity === undefined ? 'sometimes' : 'unknown');
+    this.earlier = stored ?? (identity === undefined || !this.isOld ? 'sometimes' : 'unknown');
   }
 
   /** Returns how the log of a file was fsynced before this start. */
   syncingOf(name: string): Syncing {
-    if (this.earlier === 'unknown' || name === JOURNAL) return this.earlier;
+    if (this.earlier === 'unknown' || name === OLD_JOURNAL) return this.earlier;
     return name === DATA ? 'sometimes' : 'each-commit';
   }
 
   put(name: string, value: Buffer): Promise<void> {
-    return this.handle.inTurn(async () => {
-      if (name !== IDENTITY) return this.write({ [name]: value });
-      await this.write({ [IDENTITY]: value, [SYNCING]: formatSyncing(this.journalSyncing, value) });
-      this.identity = value;
-    });
+    return this.write(() => putMeta(this.handle, name, value));
   }
 
-  /** Stores how the journal's log is fsynced. `each-commit` must hold for the whole log while it is stored. */
-  setJournalSyncing(syncing: JournalSyncing): Promise<void> {
-    return this.handle.inTurn(async () => {
-      await this.write({ [SYNCING]: formatSyncing(syncing, this.identity) });
-      this.journalSyncing = syncing;
-    });
+  async raiseSchema(): Promise<void> {
+    await this.write(() => this.handle.raiseSchema());
+    this.isOld = false;
   }
 
-  private async write(values: Record<string, Buffer>): Promise<void> {
-    await putMetas(this.handle, values);
-    await this.wal.noteSynced();
+  private write(transaction: () => Promise<void>): Promise<void> {
+    return this.handle.inTurn(async () => {
+      await transaction();
+      await this.wal.noteSynced();
+    });
   }
 
   async close(): Promise<void> {

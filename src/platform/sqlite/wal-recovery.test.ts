@@ -17,19 +17,20 @@ import {
 } from '../../../compat-tests/durability/power-cut.ts';
 import { temporaryDirectory } from '../../../compat-tests/harness/directories.ts';
 import { atEnd, type Scope } from '../../../compat-tests/harness/scope.ts';
-import { JOURNAL_LONG_BYTES } from '../../base/limits.ts';
 import type { SyncPolicy } from '../../ports/engine.ts';
 import { effort, longTest, test } from '../../sim/effort.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
-import { DiskRoom } from './disk-room.ts';
 import { SqliteEngine } from './engine.ts';
 import { Handle } from './files.ts';
-import { putMeta } from './meta.ts';
 
-const JOURNAL_LOG = 'journal.db-wal';
-const contentOf = (n: number, bytes = 6000) => Buffer.alloc(bytes, `<content ${n}>`);
-const isSideFile = (name: string) => /-(synced|end|shm)$/.test(name);
+/** A log's file has a random name, so the tests call it by the name of its log. */
+const [JOURNAL_LOG, GROUPS_LOG, DATA_LOG] = ['journal-1-', 'groups.db-1-', 'data.db-wal'];
+const nameIn = (files: Files, log: string) => [...files.keys()].find((name) => name.startsWith(log))!;
+const bytesIn = (files: Files, log: string) => files.get(nameIn(files, log))!;
+const withBytes = (files: Files, log: string, bytes: Buffer): Files => new Map(files).set(nameIn(files, log), bytes);
+const contentOf = (n: number, bytes = 3000) => Buffer.alloc(bytes, `<content ${n}>`);
+const isSideFile = (name: string) => /-(synced|shm)$|\.mark$/.test(name);
 let starts = 0;
 
 /** An engine that is used as a store uses it. */
@@ -37,14 +38,15 @@ class Node {
   readonly engine: SqliteEngine;
   readonly directory: string;
   batches = 0;
+  steps = 0;
 
-  private constructor(directory: string, sync: SyncPolicy) {
+  private constructor(directory: string) {
     this.directory = directory;
-    this.engine = new SqliteEngine({ directory, log: new QuietLog(), cacheBytes: 1 << 20, sync });
+    this.engine = new SqliteEngine({ directory, log: new QuietLog(), cacheBytes: 1 << 20 });
   }
 
   static async start(t: Scope, policy: SyncPolicy, files: Files = new Map()): Promise<Node> {
-    const node = new Node(writeFiles(temporaryDirectory(t), files), policy);
+    const node = new Node(writeFiles(temporaryDirectory(t), files));
     const { engine } = node;
     atEnd(t, () => engine.close());
     await engine.open();
@@ -54,6 +56,7 @@ class Node {
       assert.ok(bytes.equals(contentOf(seq, bytes.length)));
       assert.equal(seq, ++node.batches);
     });
+    node.steps = (await engine.readLogs()).length;
     return node;
   }
 
@@ -88,15 +91,15 @@ class Node {
 
 /** Returns the files with a hole at the beginning of a log's unsynced part. */
 function withHole(synced: Files, written: Files, log = JOURNAL_LOG, fateOf = firstIsMissing): Files {
-  return new Map(written).set(log, afterCut(synced.get(log), written.get(log)!, fateOf));
+  return withBytes(written, log, afterCut(bytesIn(synced, log), bytesIn(written, log), fateOf));
 }
 
 function withFlip(files: Files, log: string, where: number | string): Files {
-  const bytes = Buffer.from(files.get(log)!);
+  const bytes = Buffer.from(bytesIn(files, log));
   const at = typeof where === 'number' ? where : bytes.indexOf(where);
   assert.ok(at >= 0);
   bytes[at] ^= 1;
-  return new Map(files).set(log, bytes);
+  return withBytes(files, log, bytes);
 }
 
 const withoutSideFiles = (files: Files): Files => new Map([...files].filter(([name]) => !isSideFile(name)));
@@ -125,8 +128,9 @@ function* cutsOf(early: Files, synced: Files, written: Files, log: string): Gene
 async function expectDamage(t: Scope, files: Files, log: string): Promise<Node> {
   const node = await Node.start(t, 'everysec', files);
   const { findings, setAside } = node.engine.losses;
-  assert.ok(fs.readFileSync(path.join(node.directory, setAside[0])).equals(files.get(log)!));
-  if (log !== 'data.db-wal') assert.match(findings.join(), new RegExp(`${log} was damaged`));
+  assert.ok(fs.readFileSync(path.join(node.directory, setAside[0])).equals(bytesIn(files, log)));
+  if (log === JOURNAL_LOG) assert.match(findings.join(), /^the journal (is damaged|has lost its end)/);
+  else if (log !== DATA_LOG) assert.match(findings.join(), new RegExp(`${log} was damaged`));
   return node;
 }
 
@@ -147,8 +151,8 @@ test('a hole behind the last fsync ends the journal, and a flipped bit before it
   const node = await Node.start(t, 'everysec', cut);
   node.expectNoDamage();
   assert.equal(node.batches, 3);
-  const copies = [...node.files].filter(([name]) => name.startsWith(`${JOURNAL_LOG}.unsynced-`));
-  assert.ok(copies[0][1].equals(cut.get(JOURNAL_LOG)!), 'the transactions behind the hole are kept');
+  const copies = [...node.files].filter(([name]) => name.includes('.log.unsynced-'));
+  assert.ok(copies[0][1].equals(bytesIn(cut, JOURNAL_LOG)), 'the batches behind the hole are kept');
   await expectDamage(t, withFlip(written, JOURNAL_LOG, '<content 3>'), JOURNAL_LOG);
 });
 
@@ -196,11 +200,7 @@ for (const [log, write, count] of [
     (node, n) => node.engine.setMeta(`value ${n}`, contentOf(n)),
     async (node) => (await Promise.all([1, 2, 3].map((n) => node.engine.getMeta(`value ${n}`)))).filter(Boolean).length,
   ],
-  [
-    'groups.db-wal',
-    (node, n) => node.engine.appendLog(stepOf(n), 1),
-    async (node) => (await node.engine.readLogs()).length,
-  ],
+  [GROUPS_LOG, (node, n) => node.engine.appendLog(stepOf(n), 1), async (node) => node.steps],
 ] as [string, (node: Node, n: number) => Promise<void>, (node: Node) => Promise<number>][])
   longTest(`${log} with an fsync for each commit: only the transaction in flight may be in any state`, async (t) => {
     const node = await Node.start(t, 'always');
@@ -208,7 +208,7 @@ for (const [log, write, count] of [
     for (const n of [1, 2, 3]) after.push(await write(node, n).then(() => node.files));
     const [early, synced, written] = after;
     // The side files are written after the fsync, which the cut has interrupted.
-    const inFlight = new Map(synced).set(log, written.get(log)!);
+    const inFlight = withBytes(synced, log, bytesIn(written, log));
     for (const files of cutsOf(early, synced, inFlight, log)) {
       const next = await Node.start(t, 'always', files);
       assert.ok((await count(next)) >= 2);
@@ -219,46 +219,23 @@ for (const [log, write, count] of [
       withoutSideFiles(withFlip(written, log, '<content 2>')),
       withoutSideFiles(withFlip(written, log, 17)),
     ]) {
-      if (log !== 'groups.db-wal') await expectDamage(t, files, log);
+      if (log !== GROUPS_LOG) await expectDamage(t, files, log);
       else assert.equal(await count(await Node.start(t, 'always', files)), 0);
     }
   });
 
-longTest('a new generation of the log may be in any state, even its header', async (t) => {
-  const node = await Node.start(t, 'everysec');
-  await node.append(2);
-  const early = await node.sync();
-  await node.append(8);
-  await node.sync();
-  // A tight disk makes the engine run a WAL checkpoint, after which SQLite begins the log again.
-  const free = t.mock.getter(DiskRoom.prototype, 'free', () => 0);
-  await node.engine.keepRoom();
-  free.mock.restore();
-  const synced = node.files;
-  await node.append(4);
-  const written = node.files;
-  assert.notDeepEqual(written.get(JOURNAL_LOG)!.subarray(0, 32), synced.get(JOURNAL_LOG)!.subarray(0, 32));
-  const earlyFramesAreOld = withHole(synced, written, JOURNAL_LOG, (n) => (n < 14 ? 'missing' : 'stored'));
-  for (const files of [earlyFramesAreOld, ...cutsOf(early, synced, written, JOURNAL_LOG)]) {
-    const next = await Node.start(t, 'everysec', files);
-    next.expectNoDamage();
-    assert.ok(next.batches >= 10, `${next.batches} batches`);
-  }
-  await expectDamage(t, withHole(synced, await node.sync()), JOURNAL_LOG);
-});
-
 longTest('damage anywhere before the last fsync is reported, and only once', async (t) => {
   const [, synced, written] = await journalOf(t, 'everysec');
-  const log = written.get(JOURNAL_LOG)!;
-  const end = synced.get(JOURNAL_LOG)!.length;
+  const log = bytesIn(written, JOURNAL_LOG);
+  const end = bytesIn(synced, JOURNAL_LOG).length;
   const harmed = [
     Buffer.from(log).fill(0x55, 0, 512),
-    Buffer.from(log).fill(0, end - 20_000, end),
+    Buffer.from(log).fill(0, end - 5000, end),
     log.subarray(0, end - 1),
   ];
   for (const files of [
     ...[0, 9, 19, 23, 43, end - 1].map((at) => withFlip(written, JOURNAL_LOG, at)),
-    ...harmed.map((bytes) => new Map(written).set(JOURNAL_LOG, bytes)),
+    ...harmed.map((bytes) => withBytes(written, JOURNAL_LOG, bytes)),
   ]) {
     const node = await expectDamage(t, files, JOURNAL_LOG);
     await node.engine.losses.clear();
@@ -272,69 +249,56 @@ longTest('a second cut right after the recovery is no damage, and brings nothing
     const node = await Node.start(t, policy, withHole(synced, written));
     const recovered = node.files;
     await node.append(policy === 'no' ? 3 : 1);
-    const inFlight = new Map(recovered).set(JOURNAL_LOG, node.files.get(JOURNAL_LOG)!);
+    const inFlight = withBytes(recovered, JOURNAL_LOG, bytesIn(node.files, JOURNAL_LOG));
     const next = await Node.start(t, policy, withHole(recovered, inFlight));
     next.expectNoDamage();
     assert.equal(next.batches, 3);
   }
 });
 
-longTest('the first batch under appendfsync always leaves no earlier long batch unsynced', async (t) => {
-  const running = await Node.start(t, 'no');
-  await running.append(1, JOURNAL_LONG_BYTES + 1);
-  const restarted = await Node.start(t, 'always', running.files);
-  await running.engine.setSync('always');
-  for (const node of [running, restarted]) {
-    await node.append(1);
-    await assert.rejects(Node.start(t, 'always', withFlip(node.files, 'journal.db-1', 100)), /batch 1 fails/);
+longTest(
+  'damage to what a start has found, or to what precedes a batch under appendfsync always, is reported',
+  async (t) => {
+    const running = await Node.start(t, 'no');
+    await running.append(1);
+    const restarted = await Node.start(t, 'no', running.files);
+    await running.engine.setSync('always');
+    await running.append(1);
+    for (const { files } of [running, restarted])
+      await expectDamage(t, withFlip(files, JOURNAL_LOG, '<content 1>'), JOURNAL_LOG);
+  },
+);
+
+longTest('a new generation of a write-ahead log may be in any state, even its header', async (t) => {
+  const node = await Node.start(t, 'everysec');
+  const sync = () => node.engine.syncRows().then(() => node.files);
+  await node.commit(1, 2);
+  const early = await sync();
+  await node.commit(3, 4, 5, 6, 7, 8, 9, 10);
+  await sync();
+  // After a WAL checkpoint, SQLite begins the log again.
+  await node.engine['data'].exec('PRAGMA wal_checkpoint(PASSIVE)');
+  const synced = node.files;
+  await node.commit(11, 12, 13, 14);
+  const written = node.files;
+  assert.notDeepEqual(bytesIn(written, DATA_LOG).subarray(0, 32), bytesIn(synced, DATA_LOG).subarray(0, 32));
+  const earlyFramesAreOld = withHole(synced, written, DATA_LOG, (n) => (n < 4 ? 'missing' : 'stored'));
+  for (const files of [earlyFramesAreOld, ...cutsOf(early, synced, written, DATA_LOG)]) {
+    const next = await Node.start(t, 'everysec', files);
+    next.expectNoDamage();
+    assert.deepEqual(await next.engine.getMeta('rows.10'), contentOf(10));
   }
+  await expectDamage(t, withHole(synced, await sync(), DATA_LOG), DATA_LOG);
 });
-
-longTest('after a release without sync marks has run, a log counts as fsynced until this one runs again', async (t) => {
-  const [, , written] = await journalOf(t, 'everysec');
-  // Such a release stores a new identity, and leaves the other values and the sync marks as they are.
-  const directory = writeFiles(temporaryDirectory(t), written);
-  const file = new Handle(path.join(directory, 'node.db'));
-  await file.open('writer');
-  await putMeta(file, 'identity', Buffer.from('a session of 0.8.0'));
-  await file.close();
-  const old = readFiles(directory);
-  await expectDamage(t, withFlip(old, JOURNAL_LOG, '<content 5>'), JOURNAL_LOG);
-  const node = await Node.start(t, 'everysec', old);
-  const upgraded = node.files;
-  await node.append(3);
-  const next = await Node.start(t, 'everysec', withHole(upgraded, node.files));
-  next.expectNoDamage();
-  assert.equal(next.batches, 7);
-  await expectDamage(t, withFlip(upgraded, JOURNAL_LOG, '<content 6>'), JOURNAL_LOG);
-});
-
-for (const [first, pageBytes] of [
-  ['always', 4096],
-  ['everysec', 16_384],
-] as const)
-  for (const later of ['always', 'everysec'] as const)
-    longTest(`a journal with pages of ${pageBytes} bytes shows damage under appendfsync ${later}`, async (t) => {
-      const node = await Node.start(t, later, (await Node.start(t, first)).files);
-      await node.append(3);
-      const files = await node.sync();
-      const log = files.get(JOURNAL_LOG)!;
-      assert.equal(log.readUInt32BE(8), pageBytes);
-      assert.equal(Number(String(files.get('journal.db-synced')).split(' ')[1]), log.length);
-      // Without its header, only the database says how long the log's frames are.
-      const headless = new Map(files).set(JOURNAL_LOG, Buffer.from(log).fill(0x55, 0, 32));
-      const harmed = [headless, withFlip(files, JOURNAL_LOG, 10), withFlip(files, JOURNAL_LOG, '<content 3>')];
-      if (later === 'always') harmed.push(withoutSideFiles(headless));
-      for (const damaged of harmed) await expectDamage(t, damaged, JOURNAL_LOG);
-    });
 
 test('the sync mark is the same if SQLite does not tell the length of the log', async (t) => {
   const node = await Node.start(t, 'everysec');
   const { all } = Handle.prototype;
   const marked = async () => {
-    await node.append(20);
-    const files = await node.sync();
-    assert.equal(Number(String(files.get('journal.db-synced')).split(' ')[1]), files.get(JOURNAL_LOG)!.length);
+    await node.commit(1, 2, 3);
+    await node.engine.syncRows();
+    const { files } = node;
+    assert.equal(Number(String(files.get('data.db-synced')).split(' ')[1]), files.get(DATA_LOG)!.length);
   };
   await marked();
   t.mock.method(Handle.prototype, 'all', function (this: Handle, sql: string, ...params: unknown[]) {

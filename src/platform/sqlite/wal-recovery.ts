@@ -15,9 +15,9 @@ import {
   DATA,
   DATA_PAGE_BYTES,
   type DataFiles,
-  JOURNAL,
-  JOURNAL_PAGE_BYTES,
   NODE,
+  OLD_JOURNAL,
+  OLD_JOURNAL_PAGE_BYTES,
   storedPageBytes,
 } from './files.ts';
 import { syncFile } from './sync-file.ts';
@@ -62,9 +62,9 @@ export class WalRecovery {
   }
 
   private async check(syncing: Syncing): Promise<LogState | null> {
-    const journal = path.join(this.files.directory, JOURNAL);
+    const journal = path.join(this.files.directory, OLD_JOURNAL);
     const pageBytes =
-      this.name === JOURNAL ? ((await storedPageBytes(journal)) ?? JOURNAL_PAGE_BYTES) : DATA_PAGE_BYTES;
+      this.name === OLD_JOURNAL ? ((await storedPageBytes(journal)) ?? OLD_JOURNAL_PAGE_BYTES) : DATA_PAGE_BYTES;
     const state = await checkLog(this.file, { syncing, mark: await this.mark.read(), pageBytes });
     // `node.db` is open already, because it holds the lock. So what SQLite has read of its log can't be taken back.
     const hasReadTooMuch = this.name === NODE && state !== null && state.readable > state.end;

@@ -486,7 +486,7 @@ export class Nemesis {
     await time.sleep(ms);
     cluster.kill(restored);
     restored.disk.copy(snapshot);
-    if (deletesLogs) restored.disk.logs = [];
+    if (deletesLogs) restored.disk.deleteLogs();
     cluster.trace.note(`${restored.name} is rolled back ${deletesLogs ? 'without' : 'with'} its logs`);
     if (hasCuts) cutOff(restored, behind);
     this.mayHaveLostWrites ||= hasGroups && isCutAtSnapshot && !deletesLogs;

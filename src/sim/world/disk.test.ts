@@ -50,6 +50,7 @@ test('a killed process leaves what the system had; a second one can only open it
   const { own, engine } = process();
   await run(engine.open());
   await assert.rejects(run(process().engine.open()), /in use/);
+  await journal(engine);
   await run(engine.append(1, bytes, 4));
   await run(engine.beginRows());
   await run(engine.writeRows(batch([{ key: 'k', pos: 5, value: 'uncommitted' }])));
@@ -69,13 +70,14 @@ test('a killed process leaves what the system had; a second one can only open it
 
 test('a power cut leaves what was synced, and a first part of the rest', async () => {
   const lengths = new Set<number>();
-  for (let seed = 1; seed <= 40; seed++) {
+  for (let seed = 1; seed <= 400; seed++) {
     const { disk, process, run, journal } = setup(seed);
     const { own, engine } = process();
     await run(engine.open());
-    for (let i = 1; i <= 3; i++) await run(engine.append(i, bytes, 4));
+    await journal(engine);
+    for (let i = 1; i <= 3; i++) await run(engine.append(i, Buffer.alloc(100), 100));
     await run(engine.syncJournal());
-    for (let i = 4; i <= 6; i++) await run(engine.append(i, bytes, 4));
+    for (let i = 4; i <= 6; i++) await run(engine.append(i, Buffer.alloc(100, 1), 100));
     await run(engine.setMeta('clock', Buffer.from('9')));
     own.kill();
     disk.powerCut();
@@ -96,6 +98,7 @@ test('under always an acknowledged batch is there after a power cut', async () =
     const { engine } = process();
     await run(engine.open());
     await run(engine.setSync('always'));
+    await journal(engine);
     await run(engine.append(1, bytes, 4));
     disk.powerCut();
     const next = process().engine;
@@ -111,8 +114,10 @@ test('a call whose process dies takes effect or not, and nobody is told', async 
     disk.times = { call: { min: 10, mean: 10.001 }, sync: FAST_DISK.sync };
     const { own, engine } = process();
     await run(engine.open());
+    await journal(engine);
+    await run(engine.append(1, bytes, 4));
     let told = false;
-    void engine.append(1, bytes, 4).then(() => {
+    void engine.append(2, bytes, 4).then(() => {
       told = true;
     });
     await time.advance(5);
@@ -124,13 +129,14 @@ test('a call whose process dies takes effect or not, and nobody is told', async 
     await run(next.open());
     outcomes.add((await journal(next)).length);
   }
-  assert.deepEqual([...outcomes].sort(), [0, 1]);
+  assert.deepEqual([...outcomes].sort(), [1, 2]);
 });
 
 test('a full disk refuses writes and goes on reading; a wiped one is empty', async () => {
-  const { disk, process, run } = setup();
+  const { disk, process, run, journal } = setup();
   const { engine } = process();
   await run(engine.open());
+  await journal(engine);
   await run(engine.setMeta('identity', Buffer.from('me')));
   disk.failing = 'SQLITE_FULL';
   await assert.rejects(run(engine.append(1, bytes, 4)), /SQLITE_FULL/);

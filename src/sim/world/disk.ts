@@ -1,10 +1,10 @@
 /**
  * A simulated disk, and a storage engine on it that gives exactly the durability of `platform/sqlite/engine`.
  *
- * When a process is killed, everything that the operating system had accepted survives. After a power cut each file
- * keeps what was fsynced and a random prefix of the rest, as a write-ahead log does. Small named values are durable
- * once written. A journal batch is durable at once under `always`, and otherwise after the next sync of the journal.
- * Committed rows are durable after `syncRows`, and an uncommitted transaction is lost with its process.
+ * When a process is killed, everything that the operating system had accepted survives. After a power cut each SQLite
+ * file keeps what was fsynced and a random prefix of the rest, as a write-ahead log does. Small named values are durable
+ * once written. Committed rows are durable after `syncRows`, and an uncommitted transaction is lost with its process.
+ * The journal and the groups' logs are the real code, on files whose unsynced writes are torn and lost (`log-files.ts`).
  *
  * Every call takes a time drawn from the seed, and the calls on one file run in order. If the process dies during a
  * call, the call may have taken effect without ever resolving. While the disk hangs, the affected calls neither take
@@ -28,8 +28,10 @@ import type {
 } from '../../ports/engine.ts';
 import { TooManyBytes } from '../../ports/engine.ts';
 import type { PausableTime } from '../../ports/pausable-time.ts';
-import { withLogStep } from '../../store/engine/memory-engine.ts';
 import { Rows, type RowsChange } from '../../store/engine/memory-rows.ts';
+import { GroupLogs } from '../../store/log/group-logs.ts';
+import { RecordLog } from '../../store/log/record-log.ts';
+import { type Calls, SimFiles, SimFolder } from './log-files.ts';
 import type { SeededRandom } from './random.ts';
 
 /** How long calls take, in ms: a least, and a mean above it. */
@@ -41,7 +43,7 @@ export interface DiskTimes {
 export const FAST_DISK: DiskTimes = { call: { min: 0.02, mean: 0.1 }, sync: { min: 0.5, mean: 3 } };
 export const SLOW_DISK: DiskTimes = { call: { min: 0.5, mean: 5 }, sync: { min: 10, mean: 120 } };
 
-/** The parts of a disk that can hang by themselves. `reads` are those of rows and hints, and `logs` is `groups.db`. */
+/** The parts of a disk that can hang by themselves. `reads` are those of rows and hints, and `logs` are those of groups. */
 export const DISK_PARTS = ['journal', 'rows', 'reads', 'logs', 'hints', 'node'] as const;
 export type DiskPart = (typeof DISK_PARTS)[number];
 
@@ -73,16 +75,6 @@ export class RowsFile extends Rows {
 
   clone(): RowsFile {
     return RowsFile.copyOf(this);
-  }
-}
-
-class JournalFile {
-  readonly rows = new Map<number, Buffer>();
-
-  clone(): JournalFile {
-    const copy = new JournalFile();
-    for (const [seq, bytes] of this.rows) copy.rows.set(seq, bytes);
-    return copy;
   }
 }
 
@@ -142,12 +134,12 @@ export class SimDisk {
   /** How often `copy` has replaced the content. */
   copies = 0;
   data = new SimFile('rows', new RowsFile());
-  journal = new SimFile('journal', new JournalFile());
+  journal = new SimFiles();
   hints = new SimFile('hints', new HintFile());
   /** `node.db`: each write is synced. */
   values = new Map<string, Buffer>();
-  /** `groups.db`: so is each of these. */
-  logs: LogStep[] = [];
+  /** The files of the groups' logs. */
+  logs = new SimFiles();
   times: DiskTimes = FAST_DISK;
   /** Why writes fail, as a full disk or a broken one says it; null when they don't. */
   failing: string | null = null;
@@ -173,13 +165,19 @@ export class SimDisk {
   /** The process that had it is dead: the system closes its files. */
   release(): void {
     this.owner = null;
-    this.data.freeAtMs = this.journal.freeAtMs = this.hints.freeAtMs = 0;
+    this.data.freeAtMs = this.hints.freeAtMs = 0;
   }
 
   /** Unsynced changes go, from a point of the seed's choosing in each file. */
   powerCut(): void {
     this.release();
-    for (const file of [this.data, this.journal, this.hints]) file.lose(this.random.int(file.unsynced + 1));
+    for (const file of [this.data, this.hints]) file.lose(this.random.int(file.unsynced + 1));
+    for (const files of [this.journal, this.logs]) files.powerCut(this.random);
+  }
+
+  /** Deletes the groups' logs, as an operator does after restoring a volume. */
+  deleteLogs(): void {
+    this.logs = new SimFiles();
   }
 
   /** Takes what the system shows of another disk, as `cp -r` does. */
@@ -189,7 +187,7 @@ export class SimDisk {
     this.journal = other.journal.copy();
     this.hints = other.hints.copy();
     this.values = new Map(other.values);
-    this.logs = other.logs;
+    this.logs = other.logs.copy();
   }
 
   /** Returns a copy of what the system shows, as a snapshot of the volume does. */
@@ -203,10 +201,10 @@ export class SimDisk {
   wipe(): void {
     this.release();
     this.data = new SimFile('rows', new RowsFile());
-    this.journal = new SimFile('journal', new JournalFile());
+    this.journal = new SimFiles();
     this.hints = new SimFile('hints', new HintFile());
     this.values = new Map();
-    this.logs = [];
+    this.deleteLogs();
   }
 }
 
@@ -219,7 +217,8 @@ export class SimEngine implements Engine {
   private policy: SyncPolicy = 'everysec';
   private staged: RowsChange[] | null = null;
   private readonly reader: CallQueue = { part: 'reads', freeAtMs: 0 };
-  private readonly logs: CallQueue = { part: 'logs', freeAtMs: 0 };
+  private readonly journal: RecordLog;
+  private readonly groupLogs: GroupLogs;
   private readonly node: CallQueue = { part: 'node', freeAtMs: 0 };
   /** For each queue whose first call hangs, the calls that wait. */
   private readonly hanging = new Map<CallQueue, (() => void)[]>();
@@ -227,6 +226,8 @@ export class SimEngine implements Engine {
   constructor(disk: SimDisk, time: PausableTime) {
     this.disk = disk;
     this.time = time;
+    this.journal = new RecordLog(new SimFolder(() => disk.journal, this.callsOn('journal')), 'journal', disk.random);
+    this.groupLogs = new GroupLogs(new SimFolder(() => disk.logs, this.callsOn('logs')), disk.random);
   }
 
   // ------------------------------------------------------------------ calls
@@ -284,6 +285,20 @@ export class SimEngine implements Engine {
     });
   }
 
+  /** Returns the calls on plain files. They run beside each other, as in a thread pool. */
+  private callsOn(part: DiskPart): Calls {
+    const { disk } = this;
+    return {
+      read: (effect) => this.call({ part, freeAtMs: 0 }, false, effect),
+      write: (syncs, effect) => this.write({ part, freeAtMs: 0 }, syncs, effect),
+      writeNow: (effect) => {
+        if (disk.failing !== null) throw new Error(disk.failing);
+        effect();
+      },
+      isQuick: () => disk.times !== SLOW_DISK && !disk.hang?.parts.includes(part),
+    };
+  }
+
   private read<T>(effect: () => T): Promise<T> {
     return this.call(this.reader, false, effect);
   }
@@ -295,15 +310,16 @@ export class SimEngine implements Engine {
       if (this.disk.owner !== null) throw new GrammeError('DATA_DIR', 'the directory is in use by another server');
       this.disk.owner = this;
       // A killed process may have queued a call after its end, at a time by its own clock.
-      for (const file of [this.disk.data, this.disk.journal, this.disk.hints]) file.freeAtMs = 0;
+      for (const file of [this.disk.data, this.disk.hints]) file.freeAtMs = 0;
     });
   }
 
   async close(): Promise<void> {
+    await this.journal.close();
+    await this.groupLogs.close();
     await this.call(this.node, true, () => {
       // The real engine does a WAL checkpoint when it is closed.
       this.disk.data.sync();
-      this.disk.journal.sync();
       this.disk.hints.sync();
       if (this.disk.owner === this) this.disk.release();
     });
@@ -320,43 +336,31 @@ export class SimEngine implements Engine {
   }
 
   append(seq: number, bytes: Buffer, length: number): Promise<void> {
-    const copy = Buffer.from(bytes.subarray(0, length));
-    const always = this.policy === 'always';
-    const { journal } = this.disk;
-    return this.write(journal, always, () => {
-      assert(!journal.cached.rows.has(seq), 'a batch is appended once');
-      journal.change((file) => void file.rows.set(seq, copy));
-      if (always) journal.sync();
-    });
+    return this.journal.append(seq, [bytes.subarray(0, length)]);
   }
 
-  setSync(policy: SyncPolicy): Promise<void> {
-    return this.call(this.disk.journal, false, () => {
-      this.policy = policy;
-    });
+  appendNow(seq: number, bytes: Buffer, length: number): boolean {
+    return this.journal.appendNow(seq, bytes, length);
   }
 
-  async syncJournal(): Promise<void> {
-    const { journal } = this.disk;
-    // beside the connection's own queue, as the real one's fdatasync is
-    if (this.policy !== 'always') await this.write({ part: 'journal', freeAtMs: 0 }, true, () => journal.sync());
+  async setSync(policy: SyncPolicy): Promise<void> {
+    this.policy = policy;
+    this.journal.syncsEach = policy === 'always';
   }
 
-  async readJournal(each: (row: JournalRow) => Promise<void>): Promise<void> {
-    const { journal } = this.disk;
-    const rows = await this.call(journal, true, () => [...journal.cached.rows].sort(([a], [b]) => a - b));
-    for (const [seq, bytes] of rows) await each({ seq, bytes: Buffer.from(bytes) });
+  syncJournal(): Promise<void> {
+    return this.journal.sync();
+  }
+
+  readJournal(each: (row: JournalRow) => Promise<void>): Promise<number> {
+    return this.journal.read(
+      ({ number, bytes }) => each({ seq: number, bytes }),
+      async ({ isDamage }) => assert(!isDamage, 'a power cut is not taken for damage'),
+    );
   }
 
   dropJournal(upTo: number): Promise<void> {
-    const { journal } = this.disk;
-    const always = this.policy === 'always';
-    return this.write(journal, always, () => {
-      journal.change((file) => {
-        for (const seq of [...file.rows.keys()]) if (seq <= upTo) file.rows.delete(seq);
-      });
-      if (always) journal.sync();
-    });
+    return this.journal.drop(upTo);
   }
 
   async beginRows(): Promise<void> {
@@ -481,14 +485,11 @@ export class SimEngine implements Engine {
   }
 
   appendLog(step: LogStep, keepFrom: number): Promise<void> {
-    return this.write(this.logs, true, () => {
-      this.disk.logs = withLogStep(this.disk.logs, step, keepFrom);
-    });
+    return this.groupLogs.append(step, keepFrom);
   }
 
-  async readLogs(): Promise<LogStep[]> {
-    // as with the real one, a node without groups has no file to read
-    return this.disk.logs.length === 0 ? [] : this.call(this.logs, false, () => this.disk.logs);
+  readLogs(): Promise<LogStep[]> {
+    return this.groupLogs.read();
   }
 
   async backup(): Promise<void> {
@@ -500,9 +501,7 @@ export class SimEngine implements Engine {
   }
 
   async size(): Promise<{ data: number; journal: number }> {
-    let journal = 0;
-    for (const bytes of this.disk.journal.cached.rows.values()) journal += bytes.length;
-    return { data: this.disk.data.cached.size * 100, journal };
+    return { data: this.disk.data.cached.size * 100, journal: this.disk.journal.bytes };
   }
 }
 

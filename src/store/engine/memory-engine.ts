@@ -46,8 +46,10 @@ export class MemoryEngine implements Engine {
   async setSync(_policy: SyncPolicy): Promise<void> {}
   async syncJournal(): Promise<void> {}
 
-  async readJournal(each: (row: JournalRow) => Promise<void>): Promise<void> {
-    for (const row of [...this.journal]) await each(row);
+  async readJournal(each: (row: JournalRow) => Promise<void>): Promise<number> {
+    const rows = [...this.journal];
+    for (const row of rows) await each(row);
+    return rows.at(-1)?.seq ?? 0;
   }
 
   async dropJournal(upTo: number): Promise<void> {
@@ -55,7 +57,8 @@ export class MemoryEngine implements Engine {
   }
 
   async appendLog(step: LogStep, keepFrom: number): Promise<void> {
-    this.logs = withLogStep(this.logs, step, keepFrom);
+    const whole = { group: step.group, seq: step.seq, bytes: Buffer.concat([...(step.before ?? []), step.bytes]) };
+    this.logs = [...this.logs.filter(({ group, seq }) => group !== step.group || seq >= keepFrom), whole];
   }
 
   async readLogs(): Promise<LogStep[]> {
@@ -144,12 +147,4 @@ export class MemoryEngine implements Engine {
   async size(): Promise<{ data: number; journal: number }> {
     return { data: 0, journal: this.journal.reduce((n, row) => n + row.bytes.length, 0) };
   }
-}
-
-/**
- * Returns the steps after an `Engine.appendLog`: with `step` added, and without its group's steps before `keepFrom`.
- */
-export function withLogStep(steps: readonly LogStep[], step: LogStep, keepFrom: number): LogStep[] {
-  const whole = { group: step.group, seq: step.seq, bytes: Buffer.concat([...(step.before ?? []), step.bytes]) };
-  return [...steps.filter(({ group, seq }) => group !== step.group || seq >= keepFrom), whole];
 }

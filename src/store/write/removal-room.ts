@@ -4,7 +4,6 @@
  * every command that could make room.
  */
 import { REMOVAL_TOO_LARGE } from '../../base/errors.ts';
-import { JOURNAL_LONG_BYTES } from '../../base/limits.ts';
 import { sumOf } from '../../base/lists.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
 import { ENTRY_ROOM, type KeyState } from '../../crdt/state/state.ts';
@@ -12,6 +11,8 @@ import type { Keyspace } from '../keyspace/keyspace.ts';
 
 /** The bytes that name a removed entry beside its field: the field's length and the entry's dot. */
 const REF_BYTES = 17;
+/** A record of up to this many bytes fits into the room that the journal always leaves. */
+const SHORT_RECORD_BYTES = 128 * 1024;
 
 /**
  * Returns true if the journal must get the state that a removal leaves, because only that fits on the disk. A node with
@@ -24,7 +25,7 @@ export function mustRecordState(
 ): boolean {
   const bytes = sumOf(removes, ({ field }) => field.length + REF_BYTES) + (removals?.eventBytes ?? 0);
   const room = keys.journal.roomForRemovals;
-  if (bytes <= JOURNAL_LONG_BYTES || bytes < room) return false;
+  if (bytes <= SHORT_RECORD_BYTES || bytes < room) return false;
   const left = state.count - removes.length - (removals?.count ?? 0);
   // The items that are left are taken to be of average size.
   const leftBytes = left * (state.bytes / state.count + ENTRY_ROOM);

@@ -3,10 +3,11 @@
 
 import assert from 'node:assert/strict';
 import type { Engine } from '../../../ports/engine.ts';
+import { PausableTime } from '../../../ports/pausable-time.ts';
 import type { ClusterOptions, Machine } from '../../cluster.ts';
 import { longTest, seeds, test } from '../../effort.ts';
 import { GroupScene } from '../../scenes/group-scene.ts';
-import { SimDisk } from '../../world/disk.ts';
+import { SimDisk, SimEngine } from '../../world/disk.ts';
 import { planted } from '../../world/planted.ts';
 import { SeededRandom } from '../../world/random.ts';
 
@@ -51,7 +52,7 @@ function rollBack({ isUnseen = false, deletesLogs = false, ...at }: Rollback): P
     assert.equal(await s.call(restored, 'DECRBY', 'balance:a', 100), 0);
     for (const m of [restored, third]) s.kill(m);
     restored.disk.copy(snapshot);
-    if (deletesLogs) restored.disk.logs = [];
+    if (deletesLogs) restored.disk.deleteLogs();
     for (const m of [restored, witness]) await s.start(m);
     await s.time.sleep(3000);
     assert.match(String(await s.call(witness, 'GET', 'balance:a')), NO_MAJORITY);
@@ -98,7 +99,7 @@ longTest('a group begins again by itself when all volumes are restored without t
     for (const [i, m] of s.machines.entries()) {
       s.kill(m);
       m.disk.copy(snapshots[i]);
-      m.disk.logs = [];
+      m.disk.deleteLogs();
     }
     await s.heal();
     await s.msUntilWritable(s.machines[0]);
@@ -112,7 +113,7 @@ test('a log from before all volumes were restored does not stop the group that h
     const restartWithoutLogs = async (machines: readonly Machine[]) => {
       for (const m of machines) {
         s.kill(m);
-        m.disk.logs = [];
+        m.disk.deleteLogs();
       }
       await s.heal();
       await s.msUntilWritable(s.machines[0]);
@@ -150,7 +151,7 @@ for (const seed of seeds(0, 2))
     });
   });
 
-longTest('a voter keeps its vote when a power cut takes a step that its killed process had not fsynced', () => {
+longTest('a voter keeps its vote when a power cut follows a start that has found a step which was not fsynced', () => {
   const s = new GroupScene(3);
   return s.play(async () => {
     const [coordinator, ...others] = s.roles();
@@ -158,14 +159,15 @@ longTest('a voter keeps its vote when a power cut takes a step that its killed p
     await s.time.sleep(1000);
     const before = logIdsOf(s);
     s.kill(voter);
-    const durable = voter.disk.logs;
-    const cached = durable.map((step) => ({ ...step, seq: step.seq + 1 }));
-    voter.disk.logs = cached;
+    const time = new PausableTime(s.time);
+    const engine = new SimEngine(voter.disk, time);
+    const last = (await engine.readLogs()).findLast(({ group }) => group === s.groupAt(coordinator).name)!;
+    const first = (await engine.readLogs()).find(({ group }) => group === last.group)!;
+    await planted('repliesBeforeSync', () => engine.appendLog({ ...last, seq: last.seq + 1 }, first.seq));
+    time.kill();
     await s.heal();
     await s.time.sleep(1000);
     s.powerCut(voter);
-    assert.equal(voter.disk.logs, cached, 'no later fsync has covered the step');
-    voter.disk.logs = durable;
     await s.heal();
     await s.msUntilWritable(coordinator);
     assert.deepEqual(logIdsOf(s), before);
@@ -315,7 +317,7 @@ longTest('a group without any voter is forced only at a node that holds its keys
     await s.call(other, 'SET', 'balance:a', 100);
     await s.time.sleep(1000);
     for (const m of voters) s.kill(m);
-    for (const m of voters) m.disk.logs = [];
+    for (const m of voters) m.disk.deleteLogs();
     for (const m of voters) await s.start(m);
     await s.time.sleep(5000);
     assert.match(String(await s.call(other, 'DYNAMO', 'GROUPS', 'FORCE', 'money')), /no voter is left/);

@@ -60,7 +60,7 @@ for (const fork of FORKS)
 
       cluster.kill(restored);
       restored.disk.copy(snapshot);
-      if (fork.deletesLogs) restored.disk.logs = [];
+      if (fork.deletesLogs) restored.disk.deleteLogs();
       network.healAll();
       network.partition(hosts(witness), hosts(restored, behind));
       await cluster.start(restored);

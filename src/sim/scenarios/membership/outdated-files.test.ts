@@ -39,7 +39,7 @@ class Rollback extends Scene {
     machine.disk.copy(files);
     if (!isBackup) return;
     machine.disk.values.set('restored', Buffer.from('yes'));
-    machine.disk.logs = [];
+    machine.disk.deleteLogs();
   }
 
   async startAndWait(...machines: Machine[]): Promise<void> {
