@@ -42,8 +42,8 @@ export class TickEnd implements OutputListener {
     return isSingle ? this.server.store.journal.storeNow() : 0;
   }
 
-  batchToAwait(): number {
-    return this.routing === null ? this.server.store.journal.tickEnd() : this.routing.commit.batchToAwait();
+  batchToAwait(hasReplies: boolean): number {
+    return this.routing === null ? this.server.store.journal.tickEnd() : this.routing.commit.batchToAwait(hasReplies);
   }
 
   quorumBatchToAwait(): QuorumBatch | null {

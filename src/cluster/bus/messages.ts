@@ -187,7 +187,10 @@ export const GROUP = 60;
 export const FORWARD_TO_GROUP = 61;
 /** Reports the sender's list of key groups, and its step in a change of that list (`consensus/list-changes`). */
 export const GROUP_LIST = 62;
-/** Carries a frame like REPLICATE, for whose ACK no reply waits. That ACK may travel with a later message. */
+/**
+ * Carries a frame like REPLICATE, for whose ACK no reply waits. That ACK may travel with a later message, and the
+ * frame's fsync may wait for the journal's timer. The next REPLICATE, which may be empty, ends both delays.
+ */
 export const REPLICATE_UNAWAITED = 63;
 /** Lists nodes, each with the lowest stamp that its files may have (`cluster/outdated-files`). */
 export const STAMPS = 64;

@@ -11,7 +11,7 @@ import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
 import { BEACON_MS, type Beacon } from '../../ports/beacon.ts';
 import { type BasicPorts, DOZE_MS, type Timer } from '../../ports/clock.ts';
-import { FailureDetector, type PeerState, type StateChange } from './failure-detector.ts';
+import { FailureDetector, MEAN_GAIN, type PeerState, type StateChange } from './failure-detector.ts';
 import type { MessageWriter } from './fragments.ts';
 import { BUS_VERSION } from './handshake.ts';
 import type { Link } from './link.ts';
@@ -33,7 +33,7 @@ export interface UnackedFrame {
   hedged: boolean;
   /** True if the link was allowed to delay the frame. Its acknowledgement is then not used as a latency sample. */
   lingers: boolean;
-  /** False if the peer may delay its acknowledgement, which is then no latency sample either. */
+  /** False if the peer may delay its fsync and its acknowledgement, which is then no latency sample either. */
   isAwaited: boolean;
 }
 
@@ -52,12 +52,23 @@ export class Peer {
   frame: MessageWriter | null = null;
   /** True if the peer must have this tick's frame on disk before acknowledging it. */
   frameNeedsSync = false;
-  /** True if this tick's frame may be delayed briefly, to share a socket write (`cluster/quorum/lingering`). */
+  /** True if this tick's frame may be delayed briefly, to share a socket write (`cluster/quorum/partners`). */
   frameLingers = false;
   /** True if this tick's frame carries the reply to a command that the peer has forwarded. */
   frameAnswers = false;
-  /** True if the peer must acknowledge this tick's frame at once (`cluster/quorum/lingering`). */
-  frameIsAwaited = true;
+  /** True if the peer must store and acknowledge this tick's frame at once (`cluster/quorum/partners`). */
+  frameIsAwaited = false;
+  /**
+   * True if the peer compares a read of this tick, or has forwarded one of its writes. Under `appendfsync always`, the
+   * replies to such commands wait until the peer has fsynced all that it has applied.
+   */
+  holdsReplies = false;
+  /** The monotonic time in ms until which the peer's frames are awaited because of `holdsReplies`. */
+  partnerUntil = Number.NEGATIVE_INFINITY;
+  /** When the last awaited frame was sent to the peer, in monotonic ms. */
+  awaitedFrameAt = Number.NEGATIVE_INFINITY;
+  /** The moving average of the time until the peer has an awaited frame on disk, in ms. It is 0 while unknown. */
+  saveMs = 0;
   /** When the last frame that could not be delayed was sent to the peer, in monotonic ms. */
   promptFrameAt = Number.NEGATIVE_INFINITY;
   nextSeq = 1;
@@ -151,6 +162,11 @@ export class Peer {
    */
   noteKey(slot: number): void {
     if (this.passedSlots !== null) this.passedSlots[slot >> 3] |= 1 << (slot & 7);
+  }
+
+  /** Records that the peer has had an awaited frame on disk this many ms after it was sent. */
+  noteSave(ms: number): void {
+    this.saveMs += this.saveMs === 0 ? ms : MEAN_GAIN * (ms - this.saveMs);
   }
 
   /** Returns a lower bound for the peer's monotonic clock at the moment when this node's clock shows `now`. */

@@ -83,6 +83,8 @@ export class QuorumBatch {
   mayDrop = false;
   /** True if an operation has side effects to publish when the batch is done (`Operation.effects`). */
   hasEffects = false;
+  /** The monotonic time in ms from which the batch also needs the replicas whose frames are unawaited (`partners`). */
+  lateAt = Number.POSITIVE_INFINITY;
   /** The replica sets for which a client's `TIMEOUT` has passed. The batch no longer waits for their peers. */
   expiredSets: ReplicaSet[] | null = null;
   /** The replica sets that had missed their quorum when the batch was decided. */

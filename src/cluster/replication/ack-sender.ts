@@ -7,6 +7,9 @@
  * may hold a batch back until replicas have accepted the writes in it (`JournalGate.whenDecided`). Two nodes could then
  * each wait for the other's fsync.
  *
+ * An *unawaited* frame starts no fsync (`quorum/partners`). It is acknowledged as stored when the journal's timer, or
+ * anything else that needs the disk, has stored its batch.
+ *
  * An ACK has a u53 sequence number, a u8 status, and a varint count of the operations that differed or were refused.
  * Each of these has its u53 quorum batch, varint number, u8 result, u8 db and string key, and then the state or context
  * that its result announces (`bus/messages`).
@@ -47,14 +50,19 @@ export class PendingAck {
   constructor(peer: Peer) {
     this.peer = peer;
   }
+
+  /** True if the coordinator needs the next ACK at once. */
+  get isUrgent(): boolean {
+    return this.isAwaited || this.needsSync || this.refused || this.reportCount > 0;
+  }
 }
 
 export class AckSender {
   private readonly store: Store;
   private readonly log: Log;
   private dueAcks: PendingAck[] = [];
-  /** Encoded acknowledgements that are sent once their journal batch is on disk, oldest first. */
-  private acksAwaitingJournal: { batch: number; peer: Peer; bytes: Buffer }[] = [];
+  /** The frames that are acknowledged as stored once their journal batch is on disk, oldest first. */
+  private acksAwaitingJournal: { batch: number; pending: PendingAck; seq: number }[] = [];
   private readonly ackWriter = ByteWriter.scratch(256);
 
   constructor(store: Store, log: Log) {
@@ -80,8 +88,10 @@ export class AckSender {
   /** Queues one ACK for each peer whose frames were applied in this tick. */
   onTickEnd(): void {
     if (this.dueAcks.length === 0) return;
-    const batch = this.store.journal.tickEnd();
+    const { journal } = this.store;
     const { dueAcks } = this;
+    const mayWait = journal.mayWaitForTimer && !dueAcks.some(({ isUrgent }) => isUrgent);
+    const batch = mayWait ? journal.latestBatch : journal.tickEnd();
     this.dueAcks = [];
     const { ackWriter } = this;
     for (const pending of dueAcks) {
@@ -89,17 +99,23 @@ export class AckSender {
       // Under `appendfsync always` the journal batch is fsynced anyway, so no separate fsync is needed.
       const syncs = batch === 0 && (pending.needsSync || pending.isSyncing);
       const waits = syncs || batch > 0;
-      const isPrompt = pending.isAwaited || pending.refused || pending.reportCount > 0;
+      const { isUrgent } = pending;
       this.writeAck(pending, waits ? ACK_TAKEN : ACK_STORED);
-      pending.peer.link?.send(ACK, ackWriter.buf, 0, ackWriter.pos, isPrompt ? 'prompt' : 'riding');
+      pending.peer.link?.send(ACK, ackWriter.buf, 0, ackWriter.pos, isUrgent ? 'prompt' : 'riding');
       pending.needsSync = pending.isAwaited = false;
-      if (!waits) continue;
+      if (batch > 0) this.ackWhenCommitted(pending, batch);
+      if (!syncs) continue;
       this.writeAck(pending, ACK_STORED);
-      const bytes = Buffer.from(ackWriter.buf.subarray(0, ackWriter.pos));
-      if (syncs) pending.unsynced.push(bytes);
-      else this.acksAwaitingJournal.push({ batch, peer: pending.peer, bytes });
-      if (syncs && !pending.isSyncing) void this.syncThenAck(pending);
+      pending.unsynced.push(Buffer.from(ackWriter.buf.subarray(0, ackWriter.pos)));
+      if (!pending.isSyncing) void this.syncThenAck(pending);
     }
+  }
+
+  /** Lets the peer's frames so far wait for a journal batch. Consecutive frames of one batch share an ACK. */
+  private ackWhenCommitted(pending: PendingAck, batch: number): void {
+    const last = this.acksAwaitingJournal.at(-1);
+    if (last?.batch === batch && last.pending === pending) last.seq = pending.seq;
+    else this.acksAwaitingJournal.push({ batch, pending, seq: pending.seq });
   }
 
   /** Encodes the peer's next ACK into `ackWriter`, and clears the differences and the refusal that it reports. */
@@ -149,8 +165,14 @@ export class AckSender {
   /** Sends the acknowledgements that were waiting for the journal batches up to `upTo`, which are now on disk. */
   onJournalCommitted(upTo: number): void {
     while (this.acksAwaitingJournal.length > 0 && this.acksAwaitingJournal[0].batch <= upTo) {
-      const { peer, bytes } = this.acksAwaitingJournal.shift()!;
-      peer.link?.send(ACK, bytes, 0, bytes.length);
+      const { pending, seq } = this.acksAwaitingJournal.shift()!;
+      if (pending.isClosed) continue;
+      const { ackWriter } = this;
+      ackWriter.reset();
+      ackWriter.u53(seq);
+      ackWriter.u8(ACK_STORED);
+      ackWriter.varint(0);
+      pending.peer.link?.send(ACK, ackWriter.buf, 0, ackWriter.pos);
     }
   }
 }

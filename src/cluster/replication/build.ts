@@ -78,7 +78,8 @@ export function buildReplication(deps: Deps) {
   const sessionRoutes = new Routes({ ...routeDeps, options: { ...options, writeMin: () => 2 } });
   const majority = new MajorityKeys(routes, routeDeps);
 
-  const replicator = new Replicator(peers, uncommitted, clock, {
+  const replicator = new Replicator(peers, uncommitted, clock, deps.timers, {
+    syncsEachWrite: () => store.journal.policy === 'always',
     slotOf: (key) => keys.groups.slotOf(key),
     wake: () => tick.wake(),
     spareFor: (peer, db, key) => {

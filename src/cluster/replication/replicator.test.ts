@@ -56,7 +56,9 @@ class World {
       peers as unknown as Peers,
       this.uncommitted,
       { monotonic: () => this.now, now: () => this.now } as Clock,
+      { after: () => assert.fail('every frame is awaited') },
       {
+        syncsEachWrite: () => false,
         wake() {},
         spareFor: () => this.spare,
         slotOf,

@@ -15,6 +15,7 @@
 
 import { assert } from '../../base/assert.ts';
 import { ByteReader, putU53 } from '../../base/bytes.ts';
+import { JOURNAL_FLUSH_MS } from '../../base/limits.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Pool, spoilBytes } from '../../base/pool.ts';
 import { type Tunable, tunable } from '../../base/tunable.ts';
@@ -44,7 +45,7 @@ const MAX_UNACKED_HEALTHY_BYTES = tunable('unacked-healthy-bytes', 512 * 1024 * 
  */
 export const FSYNC_TIMEOUT_MS = 10_000;
 /** The maximum number of frame buffers that are kept for reuse. */
-const SPARE_WRITERS = tunable('replication-spare-buffers', 64, 1);
+const SPARE_WRITERS = tunable('replication-spare-buffers', 128, 1);
 /** The initial size of a frame buffer. */
 const WRITER_BYTES = 16 * 1024;
 /** A frame buffer that has grown beyond this size does not stay with its writer. */
@@ -52,6 +53,8 @@ const MAX_SPARE_WRITER_BYTES = 8 * WRITER_BYTES;
 /** The size of the sequence number that begins a frame. The quorum batch's number follows, and has the same size. */
 const SEQ_BYTES = 7;
 const SEQ_AT = 0;
+/** The batch number of an empty frame. No quorum batch has it. */
+const NO_BATCH = 0;
 
 export interface UnackedFrameEvents {
   /** Requests a flush of the links, because a frame was queued outside of the usual end of a tick. */
@@ -194,6 +197,19 @@ export class UnackedFrames {
     return batch !== null && peer.mayAnswer && dependsOnDisk(batch, peer);
   }
 
+  /**
+   * Makes the peer store and acknowledge its unawaited frames at once. Acknowledgements are cumulative, so any awaited
+   * frame does that: this tick's, or else an empty one.
+   */
+  hurry(peer: Peer): void {
+    if (peer.link === null || peer.unacked.at(-1)?.isAwaited !== false) return;
+    if (peer.frame !== null) peer.frameIsAwaited = true;
+    else {
+      const seq = peer.nextSeq++;
+      this.sendNow(peer, seq, this.begin(seq, NO_BATCH));
+    }
+  }
+
   /** Hedges the reads in all of the peer's unacknowledged frames. */
   hedgeAll(peer: Peer): void {
     for (const sent of peer.unacked.slice()) this.hedge(peer, sent);
@@ -242,15 +258,20 @@ export class UnackedFrames {
     putU53(message.w.buf, SEQ_AT, seq);
     batch.hedges ??= [];
     if (!batch.hedges.includes(peer)) batch.hedges.push(peer);
-    const at = this.clock.monotonic();
-    const listened = this.peers.listeningTime(at);
-    peer.unacked.push({ seq, message, at, listened, hedged: true, lingers: false, isAwaited: true });
-    peer.unackedBytes += message.size;
     const index = batch.peers.indexOf(peer);
     if (index < 0) {
       batch.peers.push(peer);
       batch.seqs.push(seq);
     } else batch.seqs[index] = seq;
+    this.sendNow(peer, seq, message);
+  }
+
+  /** Sends an awaited frame without waiting for a tick's batch to be sealed. */
+  private sendNow(peer: Peer, seq: number, message: MessageWriter): void {
+    const at = this.clock.monotonic();
+    const listened = this.peers.listeningTime(at);
+    peer.unacked.push({ seq, message, at, listened, hedged: true, lingers: false, isAwaited: true });
+    peer.unackedBytes += message.size;
     if (!peer.link!.send(REPLICATE, message.w.buf, 0, message.w.pos)) this.giveUp(peer, seq);
     else this.events.wake();
   }
@@ -272,7 +293,11 @@ export class UnackedFrames {
   }
 }
 
-/** Returns how long a frame has waited, in ms. Time in which this node was stalled or the peer was busy is left out. */
+/**
+ * Returns how long a frame has waited, in ms. Time in which this node was stalled or the peer was busy is left out, and
+ * so is the time for which the peer may put off an unawaited frame.
+ */
 function waitedFor(peer: Peer, sent: UnackedFrame, listened: number): number {
-  return peer.waitedMs(breaks.givesUpAfterStall ? sent.at : sent.listened, listened);
+  const waitedMs = peer.waitedMs(breaks.givesUpAfterStall ? sent.at : sent.listened, listened);
+  return sent.isAwaited ? waitedMs : waitedMs - JOURNAL_FLUSH_MS;
 }

@@ -153,6 +153,7 @@ export class Commit {
     let request: RequestName | null = null;
     if (isNamed && isForwarded(client)) {
       request = this.requestOf(client, command, argv, reply);
+      if (client.peer !== null) client.peer.holdsReplies = true;
       // The replicas know the write only by the name of its forwarding, and it may reach no other node than the home.
       if (stamp !== null) cluster.replyCache.record(stamp.tag, stamp.serial, stamp.mark, BEGUN, UNSURE);
     } else if (stamp !== null)
@@ -374,9 +375,9 @@ export class Commit {
    * Returns the number of the journal batch that must be stored before this tick's replies are sent, or 0 for none.
    * While the disk is slow, a tick whose commands have not used the store does not wait for it.
    */
-  batchToAwait(): number {
+  batchToAwait(hasReplies: boolean): number {
     const { journal } = this.runner.store;
-    const batch = journal.tickEnd();
+    const batch = !hasReplies && journal.mayWaitForTimer ? 0 : journal.tickEnd();
     const isNeeded = this.hasUsedStore;
     this.hasUsedStore = false;
     return batch > 0 && !isNeeded && journal.isSlow ? 0 : batch;

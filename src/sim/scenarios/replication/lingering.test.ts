@@ -1,5 +1,5 @@
 // @isolation simulated
-/** The replica that no reply waits for exchanges fewer and fuller socket writes (`cluster/quorum/lingering`). */
+/** The replica that no reply waits for exchanges fewer and fuller socket writes (`cluster/quorum/partners`). */
 import assert from 'node:assert/strict';
 import { LINGER_MS } from '../../../cluster/bus/link.ts';
 import { SWEEP_MS } from '../../../cluster/bus/waiting-clocks.ts';
