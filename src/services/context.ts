@@ -47,6 +47,7 @@ export interface Routing {
    */
   readonly waitForReplicas: {
     count(client: Client, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number>;
+    whenGroupWritesAreHere(client: Client): Promise<unknown>;
   };
 }
 

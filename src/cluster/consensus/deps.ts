@@ -21,7 +21,7 @@ export interface GroupDeps {
   trees: { hurry(partitions: readonly number[]): boolean };
   listChanges: Pick<ListChanges, 'move' | 'isBehind' | 'isHandingOver' | 'isOwnRequest' | 'allowsFlush'>;
   tick: Tick;
-  timers: Pick<Timers, 'isDozing' | 'stir'>;
+  timers: Pick<Timers, 'after' | 'endOfTick' | 'isDozing' | 'stir'>;
   clock: Clock;
   random: Random;
   log: Log;

@@ -256,6 +256,7 @@ export class Groups {
 
   async stop(): Promise<void> {
     this.isStopped = true;
+    for (const group of this.all) if (group.coordinator === null) group.hurry();
     await Promise.all(this.all.map((group) => group.stop()));
   }
 
@@ -388,6 +389,11 @@ export class Groups {
     return this.all.some((group) => group.partition === partition && group.keepsKeys);
   }
 
+  /** Returns true if a group's log is about to deliver writes to the partition, at this node or at the peer. */
+  isDelivering(partition: number, peer: Peer): boolean {
+    return this.all.some((group) => group.partition === partition && group.isDeliveringTo(peer));
+  }
+
   /**
    * Resolves with a flag for each key: true if a log entry could still resurrect the key, so that its tombstone must
    * stay. The logs are saved first, so the result also holds after a crash.
@@ -402,9 +408,9 @@ export class Groups {
 
   /**
    * Resolves when this node's store has all acknowledged writes of the groups in the wanted partitions, or after
-   * `CURRENT_MS`. Groups in which this node has no vote are not waited for.
+   * `limitMs`. Groups in which this node has no vote are not waited for.
    */
-  whenCurrent(isWanted: (partition: number) => boolean): Promise<unknown> {
+  whenCurrent(isWanted: (partition: number) => boolean, limitMs = CURRENT_MS): Promise<unknown> {
     const follow = async (group: Group, holder: Peer) => {
       const { configurationNumber, applied } = await group.copies.reportFrom(holder.id, CURRENT_MS);
       const { log } = group;
@@ -417,14 +423,15 @@ export class Groups {
     );
     if (behind.length === 0) return Promise.resolve();
     return Promise.race([
-      this.deps.sleep(CURRENT_MS),
+      this.deps.sleep(limitMs),
       Promise.allSettled(behind.map((group) => follow(group, group.route.coordinator!))),
     ]);
   }
 
   /**
-   * Resolves when the store has all entries that this node's logs hold now. A backup needs this, because it copies only
-   * the store. Rejects with advice for the operator if the entries are not applied in time.
+   * Resolves when the store has all entries that this node's logs hold now, and those that the coordinators have kept
+   * for a batch. A backup needs this, because it copies only the store. Rejects with advice for the operator if the
+   * entries of the logs are not applied in time.
    */
   async whenApplied(): Promise<void> {
     const apply = async (group: Group): Promise<void> => {
@@ -442,7 +449,8 @@ export class Groups {
     };
     const former = this.isListChanging ? this.formerGroups.find(({ entries }) => entries.length > 0) : undefined;
     if (former !== undefined) throw unappliedFormerGroup(former.name);
-    await Promise.all(this.all.map(apply));
+    for (const { log } of this.all) log.hurry();
+    await Promise.all([this.whenCurrent(() => true), ...this.all.map(apply)]);
   }
 
   // ------------------------------------------------------------------ requests of clients and peers
@@ -464,7 +472,11 @@ export class Groups {
     const group = this.named(name);
     if (what === q.REPORT && name === '') return q.writeReport(w, reportOf(deps, new GroupLog('', newHead(0), [])));
     if (group === undefined || this.clusterId === null) throw new CallError('this node has no log of the group', true);
-    if (what === q.REPORT) return q.writeReport(w, reportOf(deps, group.log));
+    if (what === q.REPORT) {
+      // The caller is about to wait for this node's entries, or to compare its store with this node's.
+      group.hurry();
+      return q.writeReport(w, reportOf(deps, group.log));
+    }
     if (what === q.TAKE_KEYS) return q.writeReport(w, await group.keepKeys(peer));
     if (what !== q.RENEW_CONFIGURATION && !deps.rpc.isMember(peer.id))
       throw new CallError('only a member may ask that', true);

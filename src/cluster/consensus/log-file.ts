@@ -19,6 +19,18 @@ export interface SavedLog {
   readonly entries: readonly Entry[];
 }
 
+/** A step, with the indexes of its first and last entry that no later step has replaced. */
+interface NeededStep {
+  readonly seq: number;
+  readonly start: number;
+  last: number;
+}
+
+/** Returns true if the step will still hold an entry of the log after the given save. */
+function outlasts(step: NeededStep, { head, start }: Save): boolean {
+  return Math.min(step.last, start - 1) >= Math.max(step.start, head.first);
+}
+
 export class LogFile {
   /** The log as rebuilt from its steps at startup, or null if there were no steps. */
   readonly found: SavedLog | null = null;
@@ -27,8 +39,8 @@ export class LogFile {
   private readonly engine: Pick<Engine, 'appendLog'>;
   private readonly group: string;
   private lastSeq = 0;
-  /** The steps that still hold entries of the log, each with the indexes of the first and last such entry. */
-  private needed: { seq: number; start: number; last: number }[] = [];
+  /** The steps that still hold entries of the log, in the order of those entries. */
+  private readonly needed: NeededStep[] = [];
 
   /** @param steps the steps of all groups, in the order in which they were written */
   constructor(engine: Pick<Engine, 'appendLog'>, group: string, steps: readonly LogStep[]) {
@@ -68,21 +80,23 @@ export class LogFile {
     writeSaveCounts(w, counts);
     writeAttachments(w, save.entries);
     const seq = this.lastSeq + 1;
-    const keepFrom = this.neededBeside(save)[0]?.seq ?? seq;
+    const keepFrom = this.needed.find((step) => outlasts(step, save))?.seq ?? seq;
     const pieces = out.pieces();
     await this.engine.appendLog({ group: this.group, seq, bytes: pieces.pop()!, before: pieces }, keepFrom);
     this.note(seq, save);
   }
 
-  /** Returns the earlier steps that will still hold entries of the log after the given save. */
-  private neededBeside({ head, start }: Save): LogFile['needed'] {
-    const cut = this.needed.map((step) => ({ ...step, last: Math.min(step.last, start - 1) }));
-    return cut.filter((step) => step.last >= Math.max(step.start, head.first));
-  }
-
+  /** Records a step. A save replaces entries only at the log's end, and drops entries only at its beginning. */
   private note(seq: number, save: Save): void {
+    const { needed } = this;
+    const { start, entries } = save;
     this.lastSeq = seq;
-    this.needed = [...this.neededBeside(save), { seq, start: save.start, last: save.start + save.entries.length - 1 }];
+    needed.length = needed.findLastIndex((step) => outlasts(step, save)) + 1;
+    const dropped = needed.findIndex((step) => outlasts(step, save));
+    if (dropped > 0) needed.splice(0, dropped);
+    const previous = needed.at(-1);
+    if (previous !== undefined) previous.last = Math.min(previous.last, start - 1);
+    if (entries.length > 0) needed.push({ seq, start, last: start + entries.length - 1 });
   }
 }
 

@@ -2,7 +2,8 @@
  * The replicated log of one key group at one node: Multi-Paxos with one ballot for the whole log
  * (docs/internals/CONSENSUS.md). The class is a pure state machine, like etcd's raft. Its inputs are messages, the time
  * and finished disk writes. Its outputs are messages to send and *saves* (writes to the log's file). Safety never
- * depends on a clock, and messages may be lost, duplicated or delayed.
+ * depends on a clock, and messages may be lost, duplicated or delayed. `rounds.ts` decides when a leader sends, and to
+ * whom.
  *
  * A *ballot* is what Raft calls a term. A *configuration* is a numbered set of voters, and has a log of its own. The
  * log's *leader* is the group's coordinator. A voter changes its role as follows:
@@ -48,6 +49,7 @@ import {
   type Save,
   type Tail,
 } from './protocol.ts';
+import { NO_WRITER, type Round, Rounds } from './rounds.ts';
 
 /**
  * A leader sends to each voter at least this often, in ms. All times in this file are on the listening clock, which
@@ -68,7 +70,7 @@ export const ELECTION_TIMEOUT_MS = 1000;
 /** A leader counts a voter as responding if the voter has been silent for less than this, in ms. */
 const RESPONSIVE_MS = 3 * HEARTBEAT_MS;
 /** A follower keeps at most this many bytes of settled entries that its store has not applied yet. */
-const MAX_BACKLOG_BYTES = tunable('group-backlog-bytes', 32 * 1024 * 1024, 256);
+export const MAX_BACKLOG_BYTES = tunable('group-backlog-bytes', 32 * 1024 * 1024, 256);
 
 export type Role = 'following' | 'asking' | 'standing' | 'leading';
 
@@ -149,10 +151,8 @@ export class GroupLog {
   private progress = new Map<string, VoterProgress>();
   /** While this node leads: the index of the last entry of the log that it adopted in the election. */
   private adopted = 0;
-  /** While this node leads: the value of `decided` that it last sent to the voters. */
-  private sentDecided = 0;
-  /** True if the leader must send a round of `append` messages at the next `takeSendings`. */
-  private mustReplicate = false;
+  /** The schedule of this node's rounds while it leads, and otherwise null. */
+  private rounds: Rounds | null = null;
   /** The number of the latest round of `append` messages that this node has sent as leader, or received as follower. */
   private round = 0;
 
@@ -224,6 +224,7 @@ export class GroupLog {
     this.willing.clear();
     this.votes.clear();
     this.progress.clear();
+    this.rounds = null;
   }
 
   /** Makes `index` the last decided, applied and stored entry, for a log that restarts after it. */
@@ -246,16 +247,23 @@ export class GroupLog {
   // ------------------------------------------------------------------ outputs
 
   takeSendings(): Sending[] {
-    if (this.mustReplicate) this.replicate();
+    if (this.rounds?.isDue(this.now)) this.replicate(this.rounds);
     return this.outbox.length === 0 ? this.outbox : this.outbox.splice(0);
   }
 
+  /** The time at which the caller must call `onWake`, or infinity. Read it after `takeSendings`. */
+  get wakeAt(): number {
+    return this.rounds?.wakeAt ?? Number.POSITIVE_INFINITY;
+  }
+
   /**
-   * Returns the next write to the log's file, or null if nothing has changed or a save is still in flight. The caller
-   * calls `onSaved` when the write is on disk.
+   * Returns the next write to the log's file, or null if nothing has changed or a save is still in flight. A leader
+   * saves new entries when it sends them. The caller calls `onSaved` when the write is on disk.
    */
   takeSave(): Save | null {
     if (this.unsavedFrom === null || this.saving !== null) return null;
+    const released = this.rounds?.released ?? this.last;
+    if (released < this.last && released < this.unsavedFrom) return null;
     this.assertInvariants();
     const start = Math.min(Math.max(this.unsavedFrom, this.head.first), this.last + 1);
     const save = { head: { ...this.head }, start, entries: this.entries.slice(start - this.head.first) };
@@ -331,6 +339,10 @@ export class GroupLog {
     this.now = now;
   }
 
+  onWake(): void {
+    this.rounds?.onWake();
+  }
+
   /**
    * Runs the timeouts for heartbeats, elections and a leader's loss of its majority. Call this every few ms, or every
    * `HEARTBEAT_MS` while the log `isQuiet`.
@@ -350,8 +362,9 @@ export class GroupLog {
       this.become('following');
       return;
     }
-    const isHeartbeatDue = isRare || this.now - this.sentAt >= HEARTBEAT_MS;
-    if (isHeartbeatDue || this.decided > this.sentDecided) this.mustReplicate = true;
+    const rounds = this.rounds!;
+    if (isRare || this.now - rounds.sentToAllAt >= HEARTBEAT_MS) rounds.sendToAll();
+    rounds.tick(this.decided, this.now);
   }
 
   /** Repeats a pre-vote that has no majority yet, or starts one when the election timeout has passed. */
@@ -549,7 +562,7 @@ export class GroupLog {
     this.progress = new Map(this.head.configuration.voters.map((voter) => [voter.id, new VoterProgress(this.now)]));
     this.adopted = this.last;
     this.round = 0;
-    this.mustReplicate = true;
+    this.rounds = new Rounds(this.progress.size, this.adopted);
   }
 
   /** Replaces this node's log with the complete log of a leader or voter. */
@@ -669,6 +682,7 @@ export class GroupLog {
   private decide(upTo: number): void {
     if (upTo <= this.decided) return;
     this.decided = upTo;
+    this.rounds?.onDecided(upTo);
     const entry = this.entryAt(upTo);
     if (entry.kind === 'configuration') this.beginConfiguration(entry.configuration);
   }
@@ -736,13 +750,23 @@ export class GroupLog {
     return [...this.progress.values()].some((progress) => progress.hasOutvoted);
   }
 
-  /** Appends an entry to the leader's log, and returns the entry's index. */
-  propose(entry: Entry): number {
+  /**
+   * Appends an entry to the leader's log, and returns the entry's index.
+   * @param writer a number that tells the entry's client apart from other clients
+   */
+  propose(entry: Entry, writer = NO_WRITER): number {
     assert(this.isEstablished, 'a leader proposes entries only after its adopted log is decided');
     assert(this.entries.at(-1)?.kind !== 'configuration', 'no entry follows the one that names the next configuration');
+    const { bytes } = this;
     this.add(entry);
-    this.mustReplicate = true;
+    this.rounds!.onEntry(this.bytes - bytes, writer, this.now);
+    if (entry.kind !== 'records') this.hurry();
     return this.last;
+  }
+
+  /** Makes a leader send its entries to all voters without delay, and tell them as soon as the entries are decided. */
+  hurry(): void {
+    this.rounds?.hurry(this.last, this.decided);
   }
 
   /**
@@ -751,7 +775,7 @@ export class GroupLog {
    */
   confirm(): number {
     assert(this.role === 'leading', 'only a leader has its ballot confirmed');
-    this.mustReplicate = true;
+    this.rounds!.onRead();
     return this.round + 1;
   }
 
@@ -807,34 +831,48 @@ export class GroupLog {
     progress.heardAt = this.now;
     if (response.kind === 'appended') progress.onAppended(response.round, response.last, response.stored);
     else progress.onGap(response.round, response.held);
-    if (progress.next === WHOLE_LOG && !progress.isFull) this.mustReplicate = true;
+    if (progress.next === WHOLE_LOG && !progress.isFull) this.rounds!.sendToAllNow();
     this.advance();
   }
 
   /** Removes the entries that a majority has stored, and decides those that a majority has in its log on disk. */
   private advance(): void {
-    this.trim((breaks.settlesEarly ? this.decided : this.atMajority('stored')) + 1);
+    const rounds = this.rounds!;
+    const settled = breaks.settlesEarly ? this.decided : this.atMajority('stored');
+    // A voter stops being whole if an entry leaves the log before that voter has it and knows that it is decided.
+    this.trim(Math.min(settled, rounds.toldToAll) + 1);
+    this.completeRounds(rounds);
     this.decide(this.atMajority('last'));
   }
 
+  private completeRounds(rounds: Rounds): void {
+    for (let round: Round | null; (round = rounds.awaited) !== null;) {
+      const others: string[] = [];
+      for (const [id, progress] of this.progress)
+        if (progress.round >= round.number && progress.last >= round.last) others.push(id);
+      if (others.length + Number(this.savedLast >= round.last) < this.majority) return;
+      rounds.onComplete(others, this.now);
+    }
+  }
+
   /**
-   * Sends each other voter an `append` with the entries that it has not been sent yet. A voter that is silent, far
-   * behind or out of disk space gets only a heartbeat.
+   * Begins a round, in which each receiver gets an `append` with the entries that it has not been sent yet. A voter
+   * that is silent, far behind or out of disk space gets only a heartbeat.
    */
-  private replicate(): void {
-    this.mustReplicate = false;
-    if (this.role !== 'leading') return;
+  private replicate(rounds: Rounds): void {
     const { head, last, decided } = this;
     const round = ++this.round;
     this.sentAt = this.now;
-    this.sentDecided = decided;
+    const partners = rounds.begin(round, last, decided, this.now);
     for (const [id, progress] of this.progress) {
-      if (id === this.self) continue;
+      if (id === this.self || partners?.includes(id) === false) continue;
       const isSent = !progress.isFull && progress.silentMs(this.now) < ELECTION_TIMEOUT_MS;
       const start = isSent ? Math.max(head.first, progress.next) : last + 1;
       const entries = this.entries.slice(start - head.first);
       if (isSent) progress.onSent(round, last, bytesOf(entries));
       this.send(id, { kind: 'append', ballot: head.ballot, round, first: head.first, start, decided, entries });
     }
+    // A sole voter gets no response that would complete a round of reads, or would let it shorten its log.
+    if (this.majority === 1) this.advance();
   }
 }

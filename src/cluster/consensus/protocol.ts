@@ -186,8 +186,8 @@ export type Body =
 
 /**
  * Replicates the leader's entries from index `start` to the end of its log (Paxos phase 2a). Without entries it is a
- * heartbeat. `first` is the index at which the leader's log begins. `round` counts the leader's broadcasts, so that a
- * response shows which broadcast it acknowledges.
+ * heartbeat. `first` is the index at which the leader's log begins. `round` counts the leader's rounds, so that a
+ * response shows which round it acknowledges. A voter need not get every round (`rounds.ts`).
  */
 export interface Append {
   readonly kind: 'append';

@@ -36,9 +36,9 @@ const MAX_SESSIONS = tunable('anti-entropy-sessions', 4, 1);
 const STRAY_MS = 1000;
 /**
  * While a busy node defers updating its Merkle trees, the interval between rounds is multiplied by this factor. A round
- * would force both nodes to hash all recently written keys.
+ * would force both nodes to hash all recently written keys. The partition of an active key group is compared as rarely.
  */
-const BUSY_ROUNDS = 30;
+export const BUSY_ROUNDS = 30;
 /** The interval at which this node confirms its finished transfers again while their partitions still move, in ms. */
 const CONFIRM_MS = 2000;
 /** All partitions are searched for tombstones within this time, in ms. */
@@ -55,6 +55,8 @@ export class AntiEntropy {
   private nextConfirm = 0;
   /** When the last periodic round began, in monotonic ms. */
   private lastRound = 0;
+  /** For each peer, since when the periodic rounds may have left out active key groups, in monotonic ms. */
+  private readonly skippingSince = new WeakMap<Peer, number>();
   private nextStray = 0;
   private nextLedger = 0;
   private nextReap = 0;
@@ -221,7 +223,18 @@ export class AntiEntropy {
     for (let p = 0; p < ring.partitions; p++)
       if (ring.homes(p).includes(peers.self)) for (const id of ring.homes(p)) partners.add(id);
     const well = [...peers.byId.values()].filter((x) => x.isHealthy && partners.has(x.id));
-    if (well.length > 0) await this.runRound(well[Math.floor(this.deps.random.next() * well.length)]);
+    if (well.length > 0) await this.runPeriodicRound(well[Math.floor(this.deps.random.next() * well.length)], now);
+  }
+
+  /**
+   * Runs a round without the partitions of active key groups. Their voters always differ by the latest entries, so a
+   * round would exchange keys that the log is about to deliver. Such a partition also has ordinary keys, and is
+   * therefore not left out for ever.
+   */
+  private runPeriodicRound(peer: Peer, now: number): Promise<void> {
+    const maySkip = now - this.skippingSince.getOrInsert(peer, now) < ROUND_MS * BUSY_ROUNDS;
+    if (!maySkip) this.skippingSince.set(peer, now);
+    return this.runRound(peer, undefined, (p) => maySkip && this.deps.groups().isDelivering(p, peer));
   }
 
   private sharesPartition(peer: Peer, p: number): boolean {
@@ -233,10 +246,15 @@ export class AntiEntropy {
    * Runs one anti-entropy round with a peer, over all partitions of which both nodes are replicas.
    * @param piece Runs each unit of the round's work. The default runs it under the background scheduler.
    */
-  async runRound(peer: Peer, piece: Piece = (work) => this.task.runPiece(work)): Promise<void> {
+  async runRound(
+    peer: Peer,
+    piece: Piece = (work) => this.task.runPiece(work),
+    isSkipped = (_p: number) => false,
+  ): Promise<void> {
     this.stats.rounds++;
     const shared: number[] = [];
-    for (let p = 0; p < this.deps.ring.partitions; p++) if (this.sharesPartition(peer, p)) shared.push(p);
+    for (let p = 0; p < this.deps.ring.partitions; p++)
+      if (this.sharesPartition(peer, p) && !isSkipped(p)) shared.push(p);
     if (shared.length === 0) return;
     let differ = await piece(() => this.exchanges.compareRoots(peer, shared));
     if (differ.size === 0) return;

@@ -5,7 +5,7 @@ import { type ByteReader, type ByteWriter, readList, writeList } from '../../bas
 import type { BasicPorts } from '../../ports/clock.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
-import type { Peers } from '../bus/peers.ts';
+import type { Peer, Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import type { OtherSites } from '../events/other-sites.ts';
 import type { Membership } from '../membership/membership.ts';
@@ -52,6 +52,7 @@ export interface RepairDeps extends BasicPorts {
   groups: () => {
     readonly all: readonly { readonly partition: number }[];
     keepsKeysOf(partition: number): boolean;
+    isDelivering(partition: number, peer: Peer): boolean;
     mayBringBack(places: readonly KeyPlace[]): Promise<boolean[]>;
   };
 }

@@ -71,7 +71,7 @@ function shutdown(c: CommandContext): void {
 // ------------------------------------------------------------------ persistence
 
 /** Makes everything acknowledged so far survive a power cut. */
-async function makeDurable(c: CommandContext): Promise<void> {
+async function makeDurable(c: Pick<CommandContext, 'keys' | 'server'>): Promise<void> {
   const { stats } = c.keys;
   const { events } = stats;
   await c.server.store.syncJournal();
@@ -178,7 +178,13 @@ function waitaof(c: CommandContext): void {
   const late = new Promise<boolean>((resolve) => {
     if (local === 1 && timeout > 0) server.timers.after(timeout, () => resolve(false));
   });
-  const synced = local === 0 ? null : Promise.race([makeDurable(c).then(() => true), late]);
+  const sync = async () => {
+    // A voter of a key group may not have been sent the connection's writes yet, or may not have applied them.
+    if (!c.keys.groups.isEmpty) await server.routing?.waitForReplicas.whenGroupWritesAreHere(c.client);
+    await makeDurable({ keys: server.keys, server });
+    return true;
+  };
+  const synced = local === 0 ? null : Promise.race([sync(), late]);
   c.defer(Promise.all([synced, counted]).then(([isOnDisk, n]) => reply(isOnDisk ?? isSynced(), n ?? 0)));
 }
 

@@ -261,7 +261,7 @@ export class GroupCommands {
       if (!isCommitted) placeholder.replaces = changes === null ? 'read' : 'write';
       output.fill(placeholder, isCommitted ? reply : this.replyInDoubt(client, group, changes));
     };
-    group.add(changes, onOutcome, receipts);
+    group.add(changes, onOutcome, receipts, writerOf(client));
   }
 
   private recordRead({ tag, serial, mark, isPart }: Stamp, reply: Buffer): void {
@@ -279,7 +279,7 @@ export class GroupCommands {
     const failure = new Promise<Buffer | null>((resolve) => {
       const onOutcome = (isCommitted: boolean) =>
         resolve(isCommitted ? null : this.replyInDoubt(client, group, changes));
-      group.add(changes, onOutcome, receipts);
+      group.add(changes, onOutcome, receipts, writerOf(client));
     });
     // The deferred reply may wait for the effects, so they must not wait for that reply. It may fail in the meantime.
     deferred!.catch(() => {});
@@ -316,6 +316,12 @@ export class GroupCommands {
     runner.output.w.error(message);
     if (!isInternal(client)) runner.server.stats.countErrorReply(message, true);
   }
+}
+
+/** Returns a number for the connection on which a command has arrived. Two connections rarely have the same number. */
+function writerOf(client: Client): number {
+  const request = requestOf(client);
+  return request === null ? client.id : request.tag + request.connection;
 }
 
 function requestOf(client: Client): Request | null {

@@ -11,6 +11,9 @@
  * A home replica counts when this node, the replica itself and all holders have vouched for it. If a holder is
  * unreachable or has restarted, all other members together may vouch in its place, because a forwarded write is stored
  * on two nodes.
+ *
+ * The voters of a key group get and apply their entries in batches. Each node therefore catches up with the group's log
+ * before it compares its store.
  */
 
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
@@ -26,7 +29,10 @@ import type { Runner } from '../execution/runner.ts';
 
 type RunnerView = Pick<Runner, 'server' | 'keys' | 'store' | 'clock' | 'timers' | 'blocking'>;
 
-type ClusterView = Pick<Cluster, 'self' | 'options' | 'peers' | 'rpc' | 'ring' | 'routes' | 'stateTransfer' | 'trees'>;
+type ClusterView = Pick<
+  Cluster,
+  'self' | 'groups' | 'options' | 'peers' | 'rpc' | 'ring' | 'routes' | 'stateTransfer' | 'trees'
+>;
 
 /**
  * The two forms of the ASK_COPIES request. VOUCH asks a node to bring a home replica up to date, and COMPARE asks that
@@ -41,6 +47,8 @@ const COMPARED_AT_ONCE = tunable('wait-compared-partitions', 128, 1);
  * has enough, and asks all members to vouch.
  */
 const FIRST_CHECK_MS = 20;
+/** The longest wait for the entries of a key group, in ms. The comparison then sends the keys that still differ. */
+const ENTRIES_MS = 20;
 /** The pause before a failed request is repeated, in ms. */
 const RETRY_MS = 100;
 /** The timeout of a VOUCH request, in ms. It is long because the holder may have many keys to send. */
@@ -161,6 +169,12 @@ export class WaitForReplicas {
     });
   }
 
+  /** Resolves when this node's store has the writes to key groups that the client's latest `count` is about. */
+  whenGroupWritesAreHere(client: Client): Promise<unknown> {
+    const rounds = this.ledgers.get(client)?.rounds;
+    return this.cluster.groups.whenCurrent((p) => rounds?.has(p) === true);
+  }
+
   /** Returns the connection's ledger, after adding the writes since its last WAIT as a new round. */
   private ledgerOf(client: Client): Ledger {
     const ledger = this.ledgers.getOrInsertComputed(client, () => new Ledger());
@@ -271,7 +285,8 @@ export class WaitForReplicas {
 
   /** Resolves when the home replica has everything that this node stores in these partitions. */
   private async vouch(home: string, partitions: readonly number[], onDisk: boolean): Promise<Ages> {
-    const { trees, self } = this.cluster;
+    const { trees, groups, self } = this.cluster;
+    if (groups.all.length > 0) await groups.whenCurrent((p) => partitions.includes(p), ENTRIES_MS);
     if (home !== self) {
       await trees.refreshAll();
       this.expectBuilt(partitions);
@@ -312,6 +327,8 @@ export class WaitForReplicas {
   private async onAskComparison(onDisk: boolean, r: ByteReader, w: ByteWriter): Promise<void> {
     const roots = new Map<number, number>();
     while (!r.done) roots.set(r.varint(), r.u53());
+    const { groups } = this.cluster;
+    if (groups.all.length > 0) await groups.whenCurrent((p) => roots.has(p), ENTRIES_MS);
     await this.cluster.trees.refreshAll();
     this.expectBuilt([...roots.keys()]);
     for (const [p, root] of roots) {

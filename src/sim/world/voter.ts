@@ -50,6 +50,7 @@ export class ModelVoter {
   private isSyncing = false;
   private nextTryAt = 0;
   private toldConfiguration = 0;
+  private wakeAt = Number.POSITIVE_INFINITY;
 
   constructor(world: Voters, id: string, head: Head) {
     this.world = world;
@@ -66,6 +67,7 @@ export class ModelVoter {
     this.log = new GroupLog(this.id, this.disk.head, this.disk.entries);
     this.store = this.disk.store;
     this.lead = null;
+    this.wakeAt = Number.POSITIVE_INFINITY;
     this.isUp = this.isSyncing = false;
   }
 
@@ -122,11 +124,19 @@ export class ModelVoter {
     for (const { to, message } of log.takeSendings()) world.send(this, world.node(to), message);
     const save = log.takeSave();
     if (save !== null) this.later(this.saveMs(), () => this.onSaved(save));
+    this.planWake(log.wakeAt);
     while (this.isApplying && log.applied < log.decided) {
       this.store |= world.checker.onApply(configuration, log.applied + 1, log.entryAt(log.applied + 1));
       log.onApplied(log.applied + 1);
     }
     if (this.lead !== null) this.coordinate(this.lead);
+  }
+
+  private planWake(at: number): void {
+    if (at === this.wakeAt) return;
+    this.wakeAt = at;
+    const ms = Math.ceil(at - this.world.now - this.aheadMs);
+    if (Number.isFinite(ms)) this.later(ms, (log) => log.wakeAt === at && log.onWake());
   }
 
   private onSaved({ head, start, entries }: Save): void {
@@ -140,14 +150,18 @@ export class ModelVoter {
 
   // ------------------------------------------------------------------ commands
 
-  /** Runs a command that reads all keys. @param bytes the size of what it writes; 0 for nothing */
-  run(bytes: number): Command {
+  /**
+   * Runs a command that reads all keys.
+   * @param bytes the size of what it writes; 0 for nothing
+   * @param writer the number of its client
+   */
+  run(bytes: number, writer = 0): Command {
     const { configuration, ballot, undecided } = this.lead!;
     const seen = undecided.reduce((all, { command }) => all | command.write, this.store);
     const command = this.world.checker.onRun(configuration, ballot, seen, bytes);
     this.act((log) => {
       if (command.entry === null) undecided.push({ command, index: log.last, round: log.confirm() });
-      else undecided.push({ command, index: log.propose(command.entry), round: 0 });
+      else undecided.push({ command, index: log.propose(command.entry, writer), round: 0 });
     });
     return command;
   }
