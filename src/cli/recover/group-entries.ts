@@ -1,5 +1,5 @@
 /**
- * Applies the log entries in a data directory's `groups.db` to the store that `salvage` has opened on a copy of the
+ * Applies the entries in the groups' logs of a data directory to the store that `salvage` has opened on a copy of the
  * directory.
  *
  * A write to a key group is acknowledged once a majority has its entry in the log, so the write may not be in any store
