@@ -29,8 +29,8 @@ export interface DiskState {
 const UNKNOWN: DiskState = { takes: TAKES_ALL, freeBytes: Number.MAX_SAFE_INTEGER, isWhole: true };
 
 /**
- * The largest share of the free space that one entry may have. An entry is written up to three times: to SQLite's
- * write-ahead log, to `groups.db` and to the journal.
+ * The largest share of the free space that one entry may have. An entry is written to the group's log and to
+ * the journal, and its keys then pass through the write-ahead log of the rows.
  */
 export const ENTRY_SHARE = 1 / 4;
 /**

@@ -94,10 +94,14 @@ const locationOf = (cell: string) => cell.split(' ').map(Number);
 async function readLongBatch(journal: string, cell: string): Promise<Buffer> {
   const [file, at, length] = locationOf(cell);
   if (![file, at, length].every((n) => Number.isSafeInteger(n) && n >= 0)) return Buffer.alloc(0);
-  await using handle = await fs.promises.open(`${journal}-${file}`).catch(nullIfMissing);
+  const handle = await fs.promises.open(`${journal}-${file}`).catch(nullIfMissing);
   if (handle === null) return Buffer.alloc(0);
-  const bytes = Buffer.allocUnsafeSlow(Math.max(0, Math.min(length, (await handle.stat()).size - at)));
-  return bytes.subarray(0, (await handle.read(bytes, 0, bytes.length, at)).bytesRead);
+  try {
+    const bytes = Buffer.allocUnsafeSlow(Math.max(0, Math.min(length, (await handle.stat()).size - at)));
+    return bytes.subarray(0, (await handle.read(bytes, 0, bytes.length, at)).bytesRead);
+  } finally {
+    await handle.close();
+  }
 }
 
 /** Returns true if a long batch was fsynced according to its own row or a later one, or if such a row is damaged. */
