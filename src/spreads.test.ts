@@ -33,7 +33,6 @@ const BOUNDED: Record<string, string[]> = {
   "the fixed fields of a message's kind": ['cluster/consensus/encoding.ts numbersOf('],
   'the few parameters of a fixed statement': [
     'platform/sqlite/digits.ts params',
-    'platform/sqlite/meta.ts rows.flat()',
     'platform/sqlite/row-reader.ts params',
     'platform/sqlite/thread.ts params',
   ],

@@ -37,9 +37,10 @@ function ownKeys(m: Machine): [string, string] {
 test("own records are found among others', however many a command makes", () =>
   run(3, async (cluster) => {
     const [a, b, c] = cluster.machines;
-    // Anti-entropy after a start would also spread the other node's keys.
+    // Anti-entropy would also spread the other node's keys.
     while (!cluster.machines.every((m) => parts(m).repair.stats.rounds >= 3)) await cluster.time.sleep(100);
-    await cluster.time.sleep(100);
+    for (const m of cluster.machines) parts(m).repair.stop();
+    await cluster.time.sleep(1000);
     const { store } = a.server!;
     const { keys, journal } = store;
     const db = keys.databases[0];

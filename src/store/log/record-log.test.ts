@@ -4,6 +4,7 @@
  * and damage at any place is noticed or harmless.
  */
 import assert from 'node:assert/strict';
+import { setImmediate } from 'node:timers/promises';
 import { effort, SEED, test } from '../../sim/effort.ts';
 import { withLimits } from '../../sim/faults/limits.ts';
 import { type Calls, SimFiles, SimFolder } from '../../sim/world/log-files.ts';
@@ -32,7 +33,9 @@ class Process implements Calls {
   /** Resolves when the process has died, or when its work has ended. */
   async run(work: () => Promise<unknown>): Promise<void> {
     await Promise.race([work(), this.death.promise]);
-    this.callsLeft = 0;
+    this.callsLeft = -1;
+    // The calls that were under way must not outlive the process.
+    await setImmediate();
   }
 
   private async step(): Promise<void> {

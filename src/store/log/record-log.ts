@@ -143,8 +143,9 @@ export class RecordLog {
     const found = recordFiles(this.name, await this.folder.list());
     if (found.length > 0) {
       this.mark = await this.folder.open(markName(this.name));
-      // A killed process may have left files and records unsynced, and nothing must build on what can still be lost.
+      // A killed process may have left anything unsynced, and nothing must build on what can still be lost.
       await this.folder.sync();
+      await this.mark.sync();
     }
     const mark = this.mark && (await readMark(this.mark));
     this.last = this.dropped = mark?.dropped ?? 0;
@@ -422,8 +423,8 @@ export class RecordLog {
     this.supply.hasRoom = hasRoom;
     if (hasRoom || !this.isRecovered) return;
     if (this.next !== null && this.isWasteful(this.next)) await this.removeNext();
+    await this.supply.giveBack([], false);
     if (this.isCurrentObsolete) await this.drop(this.dropped);
-    else await this.supply.giveBack([], false);
   }
 
   private async removeNext(): Promise<void> {

@@ -50,6 +50,10 @@ test('every node knows in which encoding Redis would have a value', () =>
 test('a new deadline goes to the replicas without the value, and reaches one that lacks the value too', () =>
   run(async (cluster) => {
     const { time, machines } = cluster;
+    // Anti-entropy would add its own bytes, and would bring a replica the value that it lacks.
+    await time.sleep(5000);
+    for (const { server } of machines) server!.routing!.cluster.repair.stop();
+    await time.sleep(1000);
     const sent = () => machines.reduce((n, { server }) => n + server!.routing!.cluster.bus.stats.bytesOut, 0);
     const copyAt = async (machine: Machine, key: string) => {
       const o = await cluster.object(machine, key);
