@@ -51,7 +51,7 @@ function republish(c: CommandContext): void {
 }
 
 function resume({ argv, client, server, out }: CommandContext): void {
-  server.channels.resume(client, argv.str(2), (isComplete) => out.simple(isComplete ? 'OK' : 'GAP'));
+  server.channels.resume(client, argv.str(2), (coverage) => out.simple(coverage));
 }
 
 export const sessionSubcommands: CommandSpec[] = [
@@ -74,7 +74,7 @@ export const sessionSubcommands: CommandSpec[] = [
     categories: ['connection'],
     complexity: 'O(N) where N is the number of messages that were published beyond the position.',
     summary:
-      'Gives a subscriber the messages that it has missed since a position, or replies GAP if some are no longer kept.',
+      'Gives a subscriber the messages that it has missed since a position, and replies OK if the node has them all.',
     syntax: 'position',
     handler: resume,
   }),

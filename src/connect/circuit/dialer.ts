@@ -30,7 +30,7 @@ interface Parts extends CircuitState, UpstreamListener {
     readonly reason: MoveReason | null;
     resolve(upstream: UpstreamConnection, then: () => void): void;
     giveUpIfOverdue(): void;
-    onResumed(upstream: UpstreamConnection): void;
+    onResumed(upstream: UpstreamConnection, isYoung: boolean): void;
     onOpen(upstream: UpstreamConnection): void;
   };
   readonly closer: { close(end: End, error?: Error | null): void };
@@ -143,7 +143,7 @@ export class Dialer {
       needsId: tracking.hasToldId,
       heard: this.circuit.heard,
       onDenied: (error: Error) => this.circuit.onGap(error),
-      onResumed: () => losses.onResumed(upstream),
+      onResumed: (isYoung: boolean) => losses.onResumed(upstream, isYoung),
       // A circuit's first upstream connection opens its session behind the program's own login.
       opensSession: options.sessions && life.hasBeenOpen,
       resolve: (then: () => void) => losses.resolve(upstream, then),

@@ -113,8 +113,12 @@ export class Losses {
   }
 
   /** Handles a node's reply to `DYNAMO RESUME`, which precedes the messages that it replays. */
-  onResumed(upstream: UpstreamConnection): void {
+  onResumed(upstream: UpstreamConnection, isYoung = false): void {
     if (this.gap !== 'open' || upstream.resumption === 'complete') return;
+    if (isYoung && this.circuit.choice.hasOtherThan(upstream.host)) {
+      upstream.close(new Error('the node has started too recently to have the missed messages'));
+      return;
+    }
     this.gap = 'none';
     this.onGap(null);
   }

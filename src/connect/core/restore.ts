@@ -41,8 +41,11 @@ export interface Restoration {
   readonly needsId: boolean;
   /** Called for a subscription to which the user has lost the right. Any other failure may be one of this node. */
   onDenied(error: Error): void;
-  /** Called when it is known whether the node replays all that the subscriber has missed. */
-  onResumed(): void;
+  /**
+   * Called when it is known whether the node replays all that the subscriber has missed.
+   * @param isYoung true if the node lacks messages, and has started too recently to have as many as its peers
+   */
+  onResumed(isYoung: boolean): void;
   /**
    * True if the upstream connection opens a session. `resolve` settles the requests of a lost upstream connection
    * there, and then calls back.
@@ -130,7 +133,7 @@ function resumingSteps(upstream: UpstreamConnection, { settings, heard, onResume
   const accepts = (reply: Value) => {
     upstream.resumption = reply === 'OK' ? 'complete' : 'none';
     if (reply instanceof NodeError) heard.forgetPosition();
-    onResumed();
+    onResumed(reply === 'YOUNG');
     return true;
   };
   return [step(['DYNAMO', 'RESUME', position], accepts)];

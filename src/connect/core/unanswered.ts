@@ -3,6 +3,7 @@
  * only if that can't run a write twice, and can't let a read see a write that came after it. A node's verdicts
  * (`resolution.ts`) say which requests have run. Without them every write may have.
  */
+import { ERROR } from '../wire/values.ts';
 import { IN_DOUBT, LOST_MULTI, NO_REPLY, NOT_QUEUED, NOT_REPEATED, OK, QUEUED } from './answers.ts';
 import type { Request, Transaction } from './request.ts';
 import { coversPops } from './upstream-session.ts';
@@ -71,8 +72,12 @@ function nameMessages(last: Request, sent: readonly Request[]): void {
   for (const [index, request] of own
     .filter(({ name }) => name === 'publish')
     .concat(last)
-    .entries())
+    .entries()) {
     request.firstName ??= [sending!.session.token!, String(number), String(index)];
+    // A node that refuses the copy says nothing about the original.
+    request.rewrite = (reply) => (reply[0] === ERROR ? IN_DOUBT : reply);
+    request.isPlain = false;
+  }
 }
 
 /**

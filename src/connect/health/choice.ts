@@ -97,6 +97,11 @@ export class Choice {
     return home === undefined || this.isShunned(home) ? undefined : home;
   }
 
+  /** Returns true if a good host other than this one has not failed lately. */
+  hasOtherThan(host: Host): boolean {
+    return this.health.findings.good.some((other) => other !== host && !this.isShunned(other));
+  }
+
   private isShunned(host: Host): boolean {
     return this.ports.now() < (this.shunned.get(host) ?? Number.NEGATIVE_INFINITY);
   }

@@ -55,7 +55,7 @@ import { MessageRelay } from './message-relay.ts';
 import { ProgramWrites, type ProgramWritesDeps } from './program-writes.ts';
 import { type Counts, RemoteSubscribers } from './remote-subscribers.ts';
 import { type MessageName, Repeats, readName, writeName } from './repeats.ts';
-import { Resumption } from './resumption.ts';
+import { type Coverage, Resumption } from './resumption.ts';
 import { SESSION_COPY_MS, SecondCopies } from './second-copies.ts';
 
 type ClusterView = Pick<
@@ -205,7 +205,8 @@ export class Channels {
         for (const waits of this.secondCopies) waits.onCopied(number);
       },
     }));
-    this.resumption = new Resumption({ kept, relay, isOffered: () => !cluster?.hasOlderMember, give: deps.give });
+    const { give, monotonic } = deps;
+    this.resumption = new Resumption({ kept, relay, isOffered: () => !cluster?.hasOlderMember, give, monotonic });
     const now = () => cluster!.peers.listeningTime(deps.monotonic());
     const { hold, wake } = deps;
     this.deliveryAcks =
@@ -289,14 +290,14 @@ export class Channels {
    * Gives a subscriber the kept messages beyond its position at an earlier node.
    * @param reply is called before the first of them, with false if the subscriber may have missed others
    */
-  resume(client: Client, position: string, reply: (isComplete: boolean) => void): void {
-    const { messages, isComplete } = this.resumption.beyond(position);
+  resume(client: Client, position: string, reply: (coverage: Coverage) => void): void {
+    const { messages, coverage } = this.resumption.beyond(position);
     if (client.subscriptions === null || client.isSentinel) {
-      reply(false);
+      reply('GAP');
       return;
     }
     const { names } = client.subscriptions;
-    reply(isComplete && this.hearsOnlyKept(client.subscriptions));
+    reply(this.hearsOnlyKept(client.subscriptions) ? coverage : 'GAP');
     // A message may also reach this node later, although it was published before the subscriber came here.
     for (const ofKind of names) for (const name of ofKind.keys()) ofKind.set(name, Number.NEGATIVE_INFINITY);
     for (const arrival of messages) {

@@ -9,7 +9,7 @@ import { ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Client } from '../../session/client.ts';
 import { BatchReader, type Relayed } from './batch-reader.ts';
-import type { Batch, KeptMessages } from './kept-messages.ts';
+import { type Batch, KEEP_MS, type KeptMessages } from './kept-messages.ts';
 import { push, shortId } from './message-forms.ts';
 import type { MessageRelay } from './message-relay.ts';
 
@@ -20,12 +20,16 @@ const TURNOVER = 1 / 4;
 const BAD_POSITION = new ReplyError('ERR the position is not one that a node has given');
 const GAP = push('gap');
 
+/** The reply to `DYNAMO RESUME`. `YOUNG` is a gap at a node that has just started, so another node may have no gap. */
+export type Coverage = 'OK' | 'GAP' | 'YOUNG';
+
 export interface ResumptionDeps {
   readonly kept: KeptMessages;
   readonly relay: MessageRelay;
   /** Returns false if a member does not send its messages to all nodes. */
   isOffered(): boolean;
   give(client: Client, bytes: Buffer): void;
+  monotonic(): number;
 }
 
 export class Resumption {
@@ -40,10 +44,12 @@ export class Resumption {
   private last: Buffer | null = null;
   /** When all subscribers were last told their position, and `KeptMessages.addedBytes` at that time. */
   private round = { at: 0, bytes: 0 };
+  private readonly startedAt: number;
   private readonly deps: ResumptionDeps;
 
   constructor(deps: ResumptionDeps) {
     this.deps = deps;
+    this.startedAt = deps.monotonic();
   }
 
   /** Tells a subscriber its position, now and in future. */
@@ -105,15 +111,15 @@ export class Resumption {
   }
 
   /** Returns the kept messages beyond a position, and whether there were no others. */
-  beyond(position: string): { messages: Iterable<Relayed>; isComplete: boolean } {
-    const { kept, relay, isOffered } = this.deps;
+  beyond(position: string): { messages: Iterable<Relayed>; coverage: Coverage } {
+    const { kept, relay, isOffered, monotonic } = this.deps;
     const heard = new Map<string, number>();
     for (const entry of position.split(' ')) {
       const [, origin, number] = /^(\w+)-(\d{1,16})$/.exec(entry) ?? [];
       if (origin === undefined) throw BAD_POSITION;
       heard.set(origin, Number(number));
     }
-    if (!isOffered()) return { messages: [], isComplete: false };
+    if (!isOffered()) return { messages: [], coverage: 'GAP' };
     relay.seal();
     const numbers = new Map([...kept.streams.keys()].map((origin) => [origin, heard.get(shortId(origin)) ?? 0]));
     const isComplete = [...kept.streams].every(([origin, { lost }]) => lost <= numbers.get(origin)!);
@@ -124,7 +130,7 @@ export class Resumption {
       .map((batch) => ({ batch, frame: kept.frameOf(batch) }))
       .values()
       .flatMap(({ batch, frame }) => messagesBeyond(numbers.get(batch.origin)!, batch, frame));
-    return { messages, isComplete };
+    return { messages, coverage: isComplete ? 'OK' : monotonic() - this.startedAt < KEEP_MS ? 'YOUNG' : 'GAP' };
   }
 }
 

@@ -127,6 +127,57 @@ for (const fault of ['cut', 'freeze'])
     });
   });
 
+for (const restarts of [1, 2])
+  longTest(`a subscriber passes over ${restarts} restarted nodes, and gets what it has missed from another`, () => {
+    const s = new ClientScene();
+    return s.play(async () => {
+      const listener = await s.program(['SUBSCRIBE news']);
+      const { home, others } = s;
+      s.ports.time.pause();
+      s.kill(home);
+      await publishAt(s, others[1], 'missed');
+      await restart(s, home);
+      for (const other of others.slice(0, restarts - 1)) {
+        s.kill(other);
+        await restart(s, other);
+      }
+      await s.time.sleep(6000);
+      s.ports.time.resume();
+      await assertHeard(s, listener, ['missed']);
+    });
+  });
+
+/** Each of these makes the next node refuse a message that is published again. */
+const REFUSALS: Record<string, (s: ClientScene) => Promise<unknown>> = {
+  'the user has lost the right': (s) =>
+    Promise.all(s.others.map((machine) => s.ask(machine, ['ACL', 'SETUSER', 'app', '-publish']))),
+  'the disks are full': async (s) => {
+    for (const { disk } of s.others) disk.failing = 'SQLITE_FULL: database or disk is full';
+    await Promise.all(s.others.map((machine) => s.ask(machine, ['SET', 'k', 'v'])));
+  },
+};
+
+for (const [why, refuse] of Object.entries(REFUSALS))
+  for (const lines of [['PUBLISH news 1'], ['MULTI', 'PUBLISH news 1', 'EXEC']])
+    longTest(`no reply denies the message of ${lines[0]} that was heard, if ${why}`, () => {
+      const s = new ClientScene(3, [['user', 'app', 'on', '>secret', '+@all', '~*', '&*']]);
+      return s.play(async () => {
+        const [publisher, listener] = [
+          await s.program(['AUTH app secret', 'PING']),
+          await s.program(['SUBSCRIBE news']),
+        ];
+        const kill = s.doom();
+        const replies = publisher.send(...lines);
+        await s.time.sleep(50);
+        s.ports.time.pause();
+        kill();
+        await refuse(s);
+        s.ports.time.resume();
+        assert.doesNotMatch(JSON.stringify(await replies), /NOPERM|MISCONF|ABORT/);
+        await assertHeard(s, listener, ['1']);
+      });
+    });
+
 /** Each of these leaves a gap in the messages of a subscriber whose process stands still meanwhile. */
 const GAPS: Record<string, { subscribes?: string; settings?: string[][]; cause?(s: ClientScene): Promise<unknown> }> = {
   'the messages are too old': {
