@@ -293,6 +293,7 @@ export class SimEngine implements Engine {
       write: (syncs, effect) => this.write({ part, freeAtMs: 0 }, syncs, effect),
       writeNow: (effect) => {
         if (disk.failing !== null) throw new Error(disk.failing);
+        disk.writeCount++;
         effect();
       },
       isQuick: () => disk.times !== SLOW_DISK && !disk.hang?.parts.includes(part),

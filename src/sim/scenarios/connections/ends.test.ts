@@ -16,7 +16,7 @@ const ONE_NODE = `
   BLMOVE       :b       :b       :b       wa:bwae  :b       wa:bwaE  :b       wa:bwa   :b       :b
   pause        :b       :b       :b       wa:bwae  :b       wa:bwaE  :b       wa:bwa   :b       :b
   slow journal wa:bwa   wa:      :        wa:bwae  wa:      wa:bwaE  wa:      wa:bwa   :        :
-  turn         wa:bwa   wa:b     w:b      wa:bwae  ~:b      wa:bwaE  wa:bw    wa:bwa   wa:bwa   w:bw
+  turn         wa:bwa   wa:b     w:b      wa:bwae  ~:b      wa:bwaE  wa:b     wa:bwa   wa:bwa   w:bw
   output       wa:bwa   wa:      :        wa:bwae  :        wa:bwaE  :        :        :        :`;
 
 const THREE_NODES = `
