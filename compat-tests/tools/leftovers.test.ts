@@ -110,7 +110,8 @@ for (const [top, files, changed, text] of [
       fs.writeFileSync(join(directory, changed), text, 'latin1');
       touch(changed);
       await assert.rejects(start(), /Redis has written .* since Gramme last ran/);
-      for (const name of fs.readdirSync(directory).filter((x) => x.includes('.db'))) fs.rmSync(join(directory, name));
+      for (const name of fs.readdirSync(directory).filter((x) => /^(node.db|journal|data.db)/.test(x)))
+        fs.rmSync(join(directory, name));
       if (changed === 'appendonly.aof') fs.rmSync(join(directory, top));
       assert.equal(await (await start()).call('GET', 'k'), 'w');
     },

@@ -120,7 +120,7 @@ export class SqliteBackup implements Backup {
 
   private async claim(): Promise<void> {
     await makePrivateDirectory(this.directory);
-    for (const file of [...storeFilesIn(this.directory), CHECKSUMS].map((name) => this.fileOf(name)))
+    for (const file of [...storeFilesIn(this.directory).sort(), CHECKSUMS].map((name) => this.fileOf(name)))
       if (fs.existsSync(file)) throw new GrammeError('DATA_DIR', `${file} exists already; give an empty directory`);
     // The file is created exclusively, so the second of two backups into one directory fails here.
     await fs.promises.writeFile(this.fileOf(CHECKSUMS), '', { flag: 'wx', flush: true, mode: PRIVATE_FILE_MODE });

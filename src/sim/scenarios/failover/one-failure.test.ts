@@ -245,10 +245,11 @@ longTest('a blocked pop follows the preferred node only when no member is lost',
     s.kill(lead);
     const popped = worker.send('BLPOP jobs 0');
     await s.time.sleep(5000);
-    const [interim] = blockedAt();
-    const dead = s.machines.find((machine) => machine !== lead && machine !== interim)!;
     await restart(s, lead);
     await s.time.sleep(3000);
+    const [interim] = blockedAt();
+    assert.notEqual(interim, lead);
+    const dead = s.machines.find((machine) => machine !== lead && machine !== interim)!;
     s.kill(dead);
     await s.time.sleep(40_000);
     assert.deepEqual(

@@ -280,7 +280,11 @@ longTest('a voter that has restarted has a gap, and runs no repeat', () =>
     const replies = s.send(INCREMENT);
     await s.failOver();
     s.kill(s.third);
+    // The election takes nearly as long as the sender waits, and the sender does not count a pause of its own.
+    s.pause(s.sender);
     await s.start(s.third);
+    await s.time.sleep(1000);
+    s.resume(s.sender);
     const [reply] = await replies;
     assert.equal(await s.counter(), '1');
     assert.match(String(reply), MAY_HAVE_RUN);
