@@ -65,6 +65,8 @@ export class Flushes {
     this.logFlush(databases, held);
     this.cluster?.otherSites.onOwnFlush(keys.databases.map((db) => (databases.includes(db) ? db.floor : 0)));
     if (this.cluster === null || this.cluster.status.isAlone) return null;
+    // The reply needs no peer, because unreachable ones are not waited for.
+    this.store.journal.requireStore();
     const fill = (w: ByteWriter) => this.writeFloors(w, databases);
     const { peers, ring } = this.cluster;
     const others = [...peers.byId.values()].filter((p) => p.isHealthy && ring.isMember(p.id));

@@ -235,6 +235,10 @@ longTest('a node stays out on files with a key that it has handed off, if it was
     s.cluster.network.healAll();
     await s.sleep(60_000);
     assert.ok(!s.has(node, 'gone'));
+    // No tombstone is collected while any ledger says that the absent node may hold a stray key.
+    const knows = (m: Machine) =>
+      m === node || s.parts(m).repair.tombstoneGc.census.ledger.mayHold(node.server!.nodeId, [0, 1, 2, 3]).length === 0;
+    await s.time.waitFor('all know that it has none', () => s.cluster.machines.every(knows), COLLECTED_MS, 100);
     s.putBack(node, old);
     await s.sleep(5000);
     assert.equal(await s.call(homes[0], 'DEL', 'gone'), '1');

@@ -106,8 +106,9 @@ longTest('one durable copy is made by whichever replica is left', async () => {
     const s = new Replicas(durable(1));
     await s.run(async () => {
       const [dead] = s.others.splice(gone, 1);
+      const peer = s.coordinator.server!.routing!.cluster.peers.get(dead.server!.nodeId);
       s.cluster.kill(dead);
-      await s.until('it is missed', () => !s.trusts(s.coordinator, dead));
+      await s.until('it is missed', () => !peer.isHealthy);
       assert.equal((await s.send(s.coordinator, 'SET k v')).text, 'OK');
       await s.assertOnOtherDisks('k', 'v');
     });
@@ -129,6 +130,8 @@ longTest('a replica that stops or whose disk fails during its fsync is not waite
     const s = new Replicas(durable(2));
     await s.run(async () => {
       const [victim] = s.others;
+      // A simulated disk gets the first file of its journal only with a write.
+      await s.send(s.coordinator, 'SET k first');
       s.slowFsyncs([victim], 1000);
       // An fsync takes effect at a random moment of its duration, so the fault must come right after its start.
       const { engine } = victim.server!.store;

@@ -44,6 +44,10 @@ class Replicas extends ClientScene {
       this.key = Array.from({ length: 100 }, (_, i) => `k${i}`).find(isLocal)!;
       [this.third, this.partner] = this.homes(this.key).filter((machine) => machine !== this.home);
       for (const machine of machines) this.setSyncMs(machine, machine === this.third ? 1.2 * SYNC_MS : SYNC_MS);
+      // A simulated disk gets the first file of its journal with the first write, which is no usual save.
+      await this.set();
+      await this.time.sleep(200);
+      for (const peer of partsOf(this.home).peers.byId.values()) peer.saveMs = 0;
       await this.longestOf(100);
       await story();
     });
