@@ -12,7 +12,7 @@ import { ManualScope, type Scope } from '../harness/scope.ts';
 import { startNodes } from '../harness/start.ts';
 import { runHere } from '../harness/tool-here.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
-import { journalFiles, journalWith } from './journal-files.ts';
+import { journalFiles, journalWith, whenMarked } from './journal-files.ts';
 import { embedOn, startOn } from './on-disk.ts';
 
 const REFUSED = /DATALOSS .* DYNAMO ACCEPT-LOSS/;
@@ -109,6 +109,7 @@ longTest('a journal that loses its last batch after a crash is a loss, and the c
   const dir = temporaryDirectory(t);
   const server = await startOn(t, dir, { appendfsync: 'always' });
   await server.call('SET', 'late', 'v');
+  await whenMarked(dir);
   await server.kill();
   const copy = temporaryDirectory(t);
   fs.cpSync(dir, copy, { recursive: true });

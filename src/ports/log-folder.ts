@@ -14,6 +14,11 @@ export interface PlainFile {
   write(parts: readonly Buffer[], at: number, isSynced: boolean): Promise<void>;
   /** Writes bytes[0, length) on the calling thread, and does not sync them. It throws unless all were written. */
   writeNow(bytes: Buffer, length: number, at: number): void;
+  /**
+   * Writes bytes at the beginning of the file within a few ms, unless a later write there comes first. The call never
+   * blocks, and a failure is not reported.
+   */
+  writeSoon(bytes: Buffer): void;
   /** Makes the file's bytes and size survive a power cut. After a failure, the system may have dropped those bytes. */
   sync(): Promise<void>;
   truncate(length: number): Promise<void>;

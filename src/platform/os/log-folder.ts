@@ -19,6 +19,8 @@ const BYTES_PER_MS = 100_000;
 const SLOW_FOR_MS = 1000;
 /** While an fsync has run for this many ms, a write might have to wait for it. */
 const SLOW_SYNC_MS = 250;
+/** `writeSoon` makes at most one trip to a thread in this many ms. */
+const SOON_MS = 10;
 /** On macOS, `O_DSYNC` leaves the bytes in the drive's cache, whereas Node.js's fsync does not. */
 const HAS_DSYNC = process.platform === 'linux';
 
@@ -78,6 +80,10 @@ class DiskFile implements PlainFile {
   /** It is -1 after `close`, so that a late call can't reach the next file that gets the same number. */
   private descriptor: number;
   private syncedDescriptor: number | null = null;
+  /** The bytes that `writeSoon` has yet to write, its running write, and the timer of the pause behind that. */
+  private soon: Buffer | null = null;
+  private writingSoon: Promise<unknown> | null = null;
+  private pause: NodeJS.Timeout | null = null;
 
   constructor(folder: DiskFolder, file: string, descriptor: number) {
     this.folder = folder;
@@ -98,6 +104,8 @@ class DiskFile implements PlainFile {
   }
 
   async write(parts: readonly Buffer[], at: number, isSynced: boolean): Promise<void> {
+    if (at === 0) this.soon = null;
+    if (this.writingSoon !== null) await this.writingSoon;
     const isDirect = isSynced && HAS_DSYNC;
     if (isDirect) this.syncedDescriptor ??= await open(this.file, O_WRONLY | O_DSYNC);
     const began = isSynced ? 0 : performance.now();
@@ -118,6 +126,21 @@ class DiskFile implements PlainFile {
     this.folder.onWritten(began, length);
   }
 
+  writeSoon(bytes: Buffer): void {
+    this.soon = bytes;
+    if (this.writingSoon !== null || this.pause !== null) return;
+    this.soon = null;
+    this.writingSoon = writev(this.descriptor, [bytes], 0)
+      .catch(() => {})
+      .then(() => {
+        this.writingSoon = null;
+        this.pause = setTimeout(() => {
+          this.pause = null;
+          if (this.soon !== null) this.writeSoon(this.soon);
+        }, SOON_MS).unref();
+      });
+  }
+
   async sync(): Promise<void> {
     const { folder } = this;
     const isFirst = folder.syncingSince === null;
@@ -134,6 +157,8 @@ class DiskFile implements PlainFile {
   }
 
   async close(): Promise<void> {
+    if (this.soon !== null) await this.write([this.soon], 0, false).catch(() => {});
+    if (this.writingSoon !== null) await this.writingSoon;
     const { descriptor, syncedDescriptor } = this;
     [this.descriptor, this.syncedDescriptor] = [-1, null];
     if (syncedDescriptor !== null) await close(syncedDescriptor);

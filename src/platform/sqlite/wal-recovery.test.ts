@@ -6,6 +6,7 @@
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { whenMarked } from '../../../compat-tests/durability/journal-files.ts';
 import {
   afterCut,
   FATES,
@@ -81,6 +82,7 @@ class Node {
   /** Fsyncs the journal, and returns the files. */
   async sync(): Promise<Files> {
     await this.engine.syncJournal();
+    for (const log of ['journal', 'groups.db']) await whenMarked(this.directory, log);
     return this.files;
   }
 
@@ -205,7 +207,7 @@ for (const [log, write, count] of [
   longTest(`${log} with an fsync for each commit: only the transaction in flight may be in any state`, async (t) => {
     const node = await Node.start(t, 'always');
     const after: Files[] = [];
-    for (const n of [1, 2, 3]) after.push(await write(node, n).then(() => node.files));
+    for (const n of [1, 2, 3]) after.push(await write(node, n).then(() => node.sync()));
     const [early, synced, written] = after;
     // The side files are written after the fsync, which the cut has interrupted.
     const inFlight = withBytes(synced, log, bytesIn(written, log));
@@ -263,6 +265,7 @@ longTest(
     await running.append(1);
     const restarted = await Node.start(t, 'no', running.files);
     await running.engine.setSync('always');
+    await whenMarked(restarted.directory);
     await running.append(1);
     for (const { files } of [running, restarted])
       await expectDamage(t, withFlip(files, JOURNAL_LOG, '<content 1>'), JOURNAL_LOG);

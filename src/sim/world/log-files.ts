@@ -6,6 +6,7 @@
  * keeps a random prefix of the unsynced changes to its list of files.
  */
 import { assert } from '../../base/assert.ts';
+import { tryOr } from '../../base/errors.ts';
 import type { LogFolder, PlainFile } from '../../ports/log-folder.ts';
 import type { SeededRandom } from './random.ts';
 
@@ -172,6 +173,7 @@ function openFile(content: SimPlainFile, calls: Calls): PlainFile {
       if (isSynced) file().sync(at, end);
     },
     writeNow: (bytes, length, at) => calls.writeNow(() => file().write(bytes.subarray(0, length), at)),
+    writeSoon: (bytes) => tryOr(() => calls.writeNow(() => file().write(bytes, 0)), undefined),
     sync: () => calls.write(true, () => file().sync()),
     truncate: (length) => calls.write(false, () => file().truncate(length)),
     close: async () => {

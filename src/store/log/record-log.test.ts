@@ -222,6 +222,17 @@ test('without the mark, a later record still proves damage', async () => {
   assert.deepEqual([order, holes.map(({ isDamage, recordsBehind }) => [isDamage, recordsBehind])], [[1], [[true, 1]]]);
 });
 
+test('files that have all been emptied are damage', async () => {
+  const [random, files] = [new SeededRandom(SEED), new SimFiles()];
+  await (await open(files, random)).log.append(1, [Buffer.from('record')]);
+  for (const file of files.listing.values()) file.truncate(0);
+  for (const expected of [[true], []])
+    assert.deepEqual(
+      (await open(files, random)).holes.map(({ isDamage }) => isDamage),
+      expected,
+    );
+});
+
 test('a small log takes little room, and a busy one uses its files again', async () => {
   const [random, files] = [new SeededRandom(SEED), new SimFiles()];
   const { log } = await open(files, random);

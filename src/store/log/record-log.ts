@@ -90,7 +90,6 @@ export class RecordLog {
   /** The last of the syncs, drops and closes of files. They run one after another, and beside the appends. */
   private lastTurn: Promise<unknown> = Promise.resolve();
   private readonly scratch = workBuffer(HEADER_BYTES + COPIED_BYTES);
-  private readonly markBytes = workBuffer(MARK_BYTES);
   private readonly supply: FileSupply;
   private readonly folder: LogFolder;
   private readonly name: string;
@@ -140,7 +139,8 @@ export class RecordLog {
   }
 
   private async recover(each: EachRecord, onHole: (hole: Hole) => Promise<void>): Promise<void> {
-    const found = recordFiles(this.name, await this.folder.list());
+    const names = await this.folder.list();
+    const found = recordFiles(this.name, names);
     if (found.length > 0) {
       this.mark = await this.folder.open(markName(this.name));
       // A killed process may have left anything unsynced, and nothing must build on what can still be lost.
@@ -148,6 +148,8 @@ export class RecordLog {
       await this.mark.sync();
     }
     const mark = this.mark && (await readMark(this.mark));
+    // The mark is synced before the first file is made, so no crash leaves it empty.
+    const isEmptied = mark === null && names.includes(markName(this.name)) && (await this.mark?.size()) === 0;
     this.last = this.dropped = mark?.dropped ?? 0;
     this.supply.lastSerial = Math.max(found.at(-1)?.serial ?? 0, mark?.firstFile ?? 0);
     const obsolete = found.filter(({ serial }, i) => serial < (mark?.firstFile ?? 0) && i < found.length - 1);
@@ -177,7 +179,7 @@ export class RecordLog {
         await file.close();
       }
     }
-    const isDamage = claimed > this.last;
+    const isDamage = claimed > this.last || (isEmptied && isFirst);
     this.synced = this.last;
     this.segments = segments;
     if (isDamage || recordsBehind > 0) {
@@ -365,15 +367,14 @@ export class RecordLog {
     });
   }
 
-  /** Moves the mark, before anybody learns of the sync. A failure is harmless, because the old mark is still true. */
+  /** Moves the mark. Nobody waits for that, because the old mark is still true. */
   private noteSynced(number: number): void {
     this.synced = Math.max(this.synced, number);
-    try {
-      this.mark?.writeNow(this.encodeMark(this.markBytes), MARK_BYTES, 0);
-    } catch {}
+    this.mark?.writeSoon(this.encodeMark());
   }
 
-  private encodeMark(buf: Buffer): Buffer {
+  private encodeMark(): Buffer {
+    const buf = Buffer.allocUnsafe(MARK_BYTES);
     putMark(buf, { synced: this.synced, dropped: this.dropped, firstFile: this.segments[0]?.serial ?? 0 });
     return buf;
   }
@@ -381,7 +382,7 @@ export class RecordLog {
   private async saveMark(): Promise<void> {
     this.mark ??= await this.folder.open(markName(this.name));
     const { synced } = this;
-    await this.mark.write([this.encodeMark(Buffer.alloc(MARK_BYTES))], 0, false);
+    await this.mark.write([this.encodeMark()], 0, false);
     // That write may have replaced a later one.
     if (this.synced > synced) this.noteSynced(synced);
     await this.mark.sync();
