@@ -104,6 +104,16 @@ export function skipOperation(kind: number, r: ByteReader): void {
   if (skipToRecord(kind, r)) skipRecord(r);
 }
 
+/** Returns true if any of the remaining operations is a write. */
+export function hasWrites(r: ByteReader): boolean {
+  while (!r.done) {
+    const kind = r.u8();
+    r.varint();
+    if (skipToRecord(kind, r)) return true;
+  }
+  return false;
+}
+
 /** The offset of the database in a journal record, after the record's length and kind. The key follows it. */
 const RECORD_DB_AT = 5;
 /** The record offset of an operation that is not a write. */

@@ -56,3 +56,18 @@ test('a forwarded write ends at once if the disks of its other replicas are full
     assert.ok(s.time.monotonic() - began < 1000);
   });
 });
+
+test('reads that need two replicas go on at every node while all disks are full', () => {
+  const settings = ['read-min-nodes', 'write-min-nodes'].map((name) => [name, '2']);
+  const s = new GroupScene(3, { appendfsync: 'always', settings });
+  return s.play(async () => {
+    await s.time.sleep(5000);
+    assert.equal(await s.call(s.machines[0], 'SET', 'k', 'v'), 'OK');
+    for (const { server } of s.machines) server!.store.engine.keepRoom = async () => ({ reserved: 0, free: MB });
+    await s.time.sleep(3000);
+    for (const at of s.machines) {
+      assert.match(String(await s.call(at, 'SET', 'k', 'w')), /^-MISCONF/);
+      assert.equal(await s.call(at, 'GET', 'k'), 'v');
+    }
+  });
+});
