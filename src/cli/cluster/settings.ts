@@ -19,6 +19,8 @@ const SHOWN_CHANGES = 8;
 
 export const addressesOf = (members: readonly MemberInfo[]) => members.map(({ address }) => address).join(', ');
 
+const releaseOf = ({ info }: MemberInfo) => info['gramme_version'];
+
 /** Returns the addresses of the members that have each value, or null if all members have the same value. */
 function sidesOf(members: readonly MemberInfo[], of: (member: MemberInfo) => string): Map<string, string> | null {
   const sides = [...Map.groupBy(members, of)];
@@ -32,7 +34,10 @@ function differences(members: readonly MemberInfo[], field: string): { name: str
     new Map(info[field].split(',').map((pair) => pair.split('=') as [string, string]));
   const names = new Set(telling.flatMap((member) => [...digestsOf(member).keys()]));
   return [...names].sort().flatMap((name) => {
-    const sides = sidesOf(telling, (member) => digestsOf(member).get(name) ?? '');
+    // A node has no digest for a default, and that of another release may be the value which the others have set.
+    const releases = new Set(telling.filter((member) => digestsOf(member).has(name)).map(releaseOf));
+    const compared = telling.filter((member) => releases.has(releaseOf(member)));
+    const sides = sidesOf(compared, (member) => digestsOf(member).get(name) ?? '');
     if (sides === null) return [];
     const [first, ...others] = sides.values();
     const differ = name === 'users' ? 'the users differ' : `${name} differs`;
@@ -41,7 +46,7 @@ function differences(members: readonly MemberInfo[], field: string): { name: str
 }
 
 function releaseFinding(members: readonly MemberInfo[]): Problem[] {
-  const sides = sidesOf(members, ({ info }) => info['gramme_version']);
+  const sides = sidesOf(members, releaseOf);
   if (sides === null) return [];
   const words = [...sides].map(([release, who]) => `${release} at ${who}`);
   return [{ what: `the releases differ: ${words.join('; ')}`, advice: 'finish the upgrade (docs/UPGRADING.md)' }];
