@@ -756,7 +756,11 @@ for (const policy of ['everysec', 'always'] as const)
     let engine = await open(directory);
     await engine.setSync(policy);
     const bytes = async () => (await engine.size()).journal;
-    for (let seq = 1; seq <= 30; seq++) await append(engine, seq, 'x'.repeat(100_000));
+    for (let seq = 1; seq <= 30; seq++) {
+      await append(engine, seq, 'x'.repeat(100_000));
+      // A file grows for as long as the next one is not ready, which would leave the sizes to chance.
+      await engine['journal'].log['preparing'];
+    }
     await engine.dropJournal(30);
     await engine.keepRoom();
     assert.ok((await bytes()) > 2 * MB, 'the disk has room');
