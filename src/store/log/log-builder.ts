@@ -51,13 +51,13 @@ export class LogBuilder {
    */
   async finish(lastIfEmpty: number): Promise<void> {
     if (this.last === null) this.last = this.dropped = lastIfEmpty;
-    await this.write();
-    await this.file!.sync();
-    await this.close();
+    // The mark comes first, because a start takes an empty mark beside an empty file for damage.
     const mark = Buffer.alloc(MARK_BYTES);
     putMark(mark, { synced: this.last, dropped: this.dropped, firstFile: this.fileName.serial });
-    this.file = await this.folder.open(this.names[1]);
-    await this.file.write([mark], 0, true);
+    const markFile = await this.folder.open(this.names[1]);
+    await markFile.write([mark], 0, true).finally(() => markFile.close());
+    await this.write();
+    await this.file!.sync();
     await this.folder.sync();
   }
 

@@ -12,6 +12,7 @@ import { planted } from '../../sim/world/planted.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { markName, recordFiles } from './format.ts';
 import { GroupLogs } from './group-logs.ts';
+import { LogBuilder } from './log-builder.ts';
 import { type Hole, RecordLog } from './record-log.ts';
 
 const SMALL_FILES = { 'log-file-bytes': 1024 };
@@ -231,6 +232,15 @@ test('files that have all been emptied are damage', async () => {
       (await open(files, random)).holes.map(({ isDamage }) => isDamage),
       expected,
     );
+});
+
+test('a kill at any step of making an empty log is no damage', async () => {
+  const random = new SeededRandom(SEED);
+  for (let calls = 0; calls < 20; calls++) {
+    const [files, process] = [new SimFiles(), new Process(random, calls)];
+    await process.run(() => new LogBuilder(new SimFolder(() => files, process), 'log', random).finish(0));
+    assert.deepEqual((await open(files, random)).holes, []);
+  }
 });
 
 test('a small log takes little room, and a busy one uses its files again', async () => {
