@@ -26,9 +26,9 @@ import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isForwarded, isInternal, isRerun } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 import {
+  type EarlierReads,
   encodeBackupReply,
   NO_READS,
-  type OvertakenRead,
   recordedReply,
   withReads,
 } from '../forwarding/backup-reply.ts';
@@ -149,10 +149,12 @@ export class Commit {
         )
       : NO_READS.reads;
     keysRead = checked ?? keysRead;
-    const recorded = stamp === null ? null : this.recordOf(stamp, command, reply, changes, reads);
+    const listsKeys = stamp !== null && command.usesAnyKey && !runner.hasFlushed && !cluster.hasOlderMember;
+    const earlier = listsKeys || overtakes ? { reads, written: listsKeys ? hashesOf(changes) : [] } : NO_READS;
+    const recorded = stamp === null ? null : this.recordOf(stamp, reply, earlier);
     let request: RequestName | null = null;
     if (isNamed && isForwarded(client)) {
-      request = this.requestOf(client, command, argv, reply);
+      request = this.requestOf(client, command, argv, reply, earlier);
       if (client.peer !== null) client.peer.holdsReplies = true;
       // The replicas know the write only by the name of its forwarding, and it may reach no other node than the home.
       if (stamp !== null) cluster.replyCache.record(stamp.tag, stamp.serial, stamp.mark, BEGUN, UNSURE);
@@ -215,18 +217,11 @@ export class Commit {
   }
 
   /** Returns what the record of a session's write keeps: its reply, its messages and what it means for earlier reads. */
-  private recordOf(
-    stamp: Stamp,
-    command: Command,
-    reply: Buffer,
-    changes: UndoRecord | null,
-    reads: readonly OvertakenRead[],
-  ): Buffer {
+  private recordOf(stamp: Stamp, reply: Buffer, earlier: EarlierReads): Buffer {
     const { runner, cluster } = this;
     if (!stamp.keeps(reply.length) || runner.deferred !== null) return UNSURE;
     const recorded = runner.publisher.hasPublished ? recordedReply(reply, runner.publisher.published, cluster) : reply;
-    const listsKeys = command.usesAnyKey && !runner.hasFlushed && !cluster.hasOlderMember;
-    return withReads(recorded, { reads, written: listsKeys ? hashesOf(changes) : NO_READS.written });
+    return withReads(recorded, earlier);
   }
 
   /** Takes over the messages and notifications that the handler has produced, to send them when the command commits. */
@@ -295,18 +290,27 @@ export class Commit {
    * Returns the id and reply of a forwarded command, which travel to the replicas with its write. The result also says
    * whether the forwarding node may take the reply from that write (piggybacking) and need no separate message.
    */
-  private requestOf(client: InternalClient, command: Command, argv: Argv, reply: Buffer): RequestName {
-    // Piggybacking is ruled out if the reply is deferred, if published messages must precede the reply, or if
-    // `appendfsync always` requires the write to be on disk first.
+  private requestOf(
+    client: InternalClient,
+    command: Command,
+    argv: Argv,
+    reply: Buffer,
+    earlier: EarlierReads,
+  ): RequestName {
+    // Piggybacking is ruled out if the reply is deferred, if published messages must precede the reply, if it must
+    // take along reads that have no early replies, or if `appendfsync always` requires the write to be on disk first.
     const mayPiggyback =
       client.mayPiggyback &&
       reply.length > 0 &&
+      (earlier === NO_READS || this.current.routes.readMin() === 1) &&
       (this.current.effects === null || !command.restsOnState(argv)) &&
       this.current.replicaSet === null &&
       this.runner.keys.outbox!.count === 1 &&
       this.runner.store.journal.policy !== 'always';
     const backup = encodeBackupReply(reply, this.runner.publisher.backupMessages(client));
-    return { tag: client.tag, serial: 0, id: client.number, reply: backup, piggyback: mayPiggyback ? client : null };
+    // A piggybacked reply is passed on as it is, so it must stay plain.
+    const kept = mayPiggyback ? backup : withReads(backup, earlier);
+    return { tag: client.tag, serial: 0, id: client.number, reply: kept, piggyback: mayPiggyback ? client : null };
   }
 
   /**

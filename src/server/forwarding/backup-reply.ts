@@ -6,8 +6,8 @@
  * Invariant: a backup reply includes the Pub/Sub messages of the same run, so a client never gets a reply whose messages
  * were lost with the coordinator. Without messages it is plain RESP. Otherwise it consists of `WITH_MESSAGES`, the list
  * of messages, and the RESP. Replicas do not look into it, so only the forwarding node must know this form. The
- * record of a session's command has the same form, for the node that resolves the session. It may begin with
- * `WITH_READS` and what the resolver must know about earlier reads.
+ * record of a session's command has the same form, for the node that resolves the session. In a session, both may
+ * begin with `WITH_READS` and what those nodes must know about earlier reads.
  */
 import { ByteReader, ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { sumOf } from '../../base/lists.ts';

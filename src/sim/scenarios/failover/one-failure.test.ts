@@ -59,6 +59,39 @@ for (const place of [0, 1, 2, -1])
     },
   );
 
+const OVERTAKEN: [name: string, lines: (key: string) => string[], replies: unknown[]][] = [
+  ['a write to its key', (key) => [`GET ${key}`, `INCR ${key}`], ['1', 2]],
+  [
+    'a script that writes another key',
+    (key) => [`GET ${key}`, `EVAL return(redis.call('INCR',ARGV[1])) 1 {${key}}a {${key}}b`],
+    ['1', 1],
+  ],
+  [
+    'a script that writes its key',
+    (key) => [`GET ${key}`, `EVAL return(redis.call('INCR',ARGV[1])) 1 {${key}}a ${key}`],
+    ['1', 2],
+  ],
+];
+for (const [name, linesOf, expected] of OVERTAKEN)
+  longTest(`a forwarded read that a minimum must confirm gets its reply, though ${name} has overtaken it`, () => {
+    const s = new ClientScene(5, [
+      ['read-min-nodes', '2'],
+      ['write-min-nodes', '2'],
+    ]);
+    return s.play(async () => {
+      const program = await s.program();
+      const key = Array.from({ length: 100 }, (_, i) => `k${i}`).find((name) => !s.homes(name).includes(s.home))!;
+      await program.send(`INCR ${key}`);
+      const [coordinator] = s.homes(key);
+      s.network.clog(coordinator.host, s.home.host);
+      const replies = program.send(...linesOf(key));
+      await s.time.sleep(50);
+      s.isolate(coordinator);
+      s.kill(coordinator);
+      assert.deepEqual(await replies, expected);
+    });
+  });
+
 test('a pop that has waited for longer than the records reach goes on waiting after a crash', () => {
   const s = new ClientScene();
   return s.play(async () => {
