@@ -70,7 +70,7 @@ export async function run(argv: string[], defaults: string[], signals: Signals):
       config.rewriteFile = (change) => rewrite(file, change);
       config.readAgain = read;
     }
-    log = openLog(config.get('loglevel'), config.get('logfile'), config);
+    log = openLog(config.get('loglevel'), config.get('logfile'), config, true);
   } catch (error) {
     process.stderr.write(`gramme-server: ${error instanceof Error ? error.message : String(error)}\n`);
     return 1;

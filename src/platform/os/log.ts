@@ -58,20 +58,25 @@ export interface OpenLog extends Log {
   close(): void;
 }
 
-/** @param level Redis's `loglevel`; @param file '' for stdout. Throws CONFIG when the file can't be opened. */
-export function openLog(level: string, file: string, config: Config): OpenLog {
-  return logTo(file, level, false, (fields) => shownFields(fields, config));
+/**
+ * Throws CONFIG when the file can't be opened.
+ * @param level Redis's `loglevel`
+ * @param file '' for standard output
+ * @param usesThread true to write a regular file on a thread. Only a log that stays open until its process exits may.
+ */
+export function openLog(level: string, file: string, config: Config, usesThread = false): OpenLog {
+  return logTo(file, level, { isReadable: false, usesThread }, (fields) => shownFields(fields, config));
 }
 
 /** Opens a log of readable lines on standard output, for a process without a server's configuration. */
 export function openReadableLog(): OpenLog {
-  return logTo('', 'notice', true, (fields) => ({ ...fields }));
+  return logTo('', 'notice', { isReadable: true, usesThread: true }, (fields) => ({ ...fields }));
 }
 
 function logTo(
   file: string,
   level: string,
-  isReadable: boolean,
+  { isReadable, usesThread }: { isReadable: boolean; usesThread: boolean },
   log: (fields: object) => Record<string, unknown>,
 ): OpenLog {
   const base = { pid: process.pid };
@@ -84,7 +89,7 @@ function logTo(
   // Reading `isTTY` has a useful side effect: it makes a pipe non-blocking.
   const forPeople = (file === '' && process.stdout.isTTY) || isReadable;
   const shown = (line: string) => (forPeople ? readable(line) : line);
-  const destination = new LogFile(file, (lines, error) => {
+  const destination = new LogFile(file, usesThread, (lines, error) => {
     const time = new Date().toISOString();
     return shown(`${JSON.stringify({ level: 40, time, ...base, lines, error, msg: 'lines of this log were lost' })}\n`);
   });
