@@ -5,7 +5,7 @@
  *   npm run bench:cluster                      everything (some 30 minutes); `npm run build` comes first
  *   npm run bench:cluster -- --quick           a few minutes: fewer requests and keys, one round
  *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join
- *                                              first visits queue speed jobs quiet tail scale outage durable
+ *                                              equal first visits queue speed jobs quiet tail scale outage durable
  *   npm run bench:cluster -- --only main       rates, sizes and latency
  *   npm run bench:cluster -- --rounds 5        rounds of the rate rows, and runs of each outage (default 3)
  *   npm run bench:cluster -- --check           exit code 1 when a floor is missed
@@ -21,6 +21,7 @@ import { sendAll } from '../compat-tests/harness/pipeline.ts';
 import { sleep } from '../compat-tests/harness/waiting.ts';
 import { Crowd, type Stretch } from './bench/crowd.ts';
 import { durableTable } from './bench/durable.ts';
+import { equalPromiseTable } from './bench/equal-promise.ts';
 import { firstClusterTable } from './bench/first-cluster.ts';
 import { jobsTable } from './bench/jobs.ts';
 import { CLIENTS, fill, type Measured, run, spread, type Workload } from './bench/load.ts';
@@ -429,6 +430,7 @@ if (wants('converge')) await converge();
 if (wants('faults')) await faults();
 if (wants('split')) await split();
 if (wants('join')) await join();
+if (wants('equal')) showTable('equal', await equalPromiseTable(rounds));
 if (wants('first')) showTable('first', await firstClusterTable(rounds));
 if (wants('visits')) showTable('visits', await visitsTable(rounds));
 if (wants('queue')) showTable('queue', await warmQueueTable(rounds));

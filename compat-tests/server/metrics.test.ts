@@ -20,6 +20,8 @@ const FIELDS_OF_METRICS = {
   gramme_writes_total: 'events',
   gramme_commands_forwarded_total: 'commands_forwarded',
   gramme_commands_answered_by_writes_total: 'commands_answered_by_writes',
+  gramme_reads_with_read_lease_total: 'reads_with_read_lease',
+  gramme_reads_without_read_lease_total: 'reads_without_read_lease',
   gramme_commands_retried_total: 'commands_retried',
 };
 

@@ -21,12 +21,12 @@ import { appLogin, HOSTS, Rehearsal } from './size/rehearsal.ts';
 import { machine, markdown, middleRound, type Row, thousands } from './table.ts';
 
 const TURN_MS = 1000;
-const USERS = 5000;
-const CONNECTIONS = 4;
-const VALUE = 'v'.repeat(400);
-const UNLOCK = "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('DEL', KEYS[1])";
+export const KEYS = 5000;
+export const CONNECTIONS = 4;
+export const VALUE = 'v'.repeat(400);
+export const UNLOCK = "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('DEL', KEYS[1])";
 
-type Work = (redis: Redis, user: number) => Promise<unknown>;
+type Work<Client = Redis> = (client: Client, user: number) => Promise<unknown>;
 
 const read: Work = async (redis, user) => assert.equal(await redis.get(`session:${user}`), VALUE);
 const write: Work = (redis, user) => redis.set(`session:${user}`, VALUE, 'EX', 3600);
@@ -41,7 +41,7 @@ const webRequest: Work = async (redis, user) => {
   assert.equal(await redis.getex(`session:${user}`, 'EX', 3600), VALUE);
   const replies = await redis.multi().incr(`hits:${user}`).expire(`hits:${user}`, 60, 'NX').exec();
   assert.ok(replies?.every(([error]) => error === null));
-  await read(redis, USERS - 1 - user);
+  await read(redis, KEYS - 1 - user);
 };
 
 const LOADS: [name: string, work: Work, atOnce: number][] = [
@@ -53,11 +53,11 @@ const LOADS: [name: string, work: Work, atOnce: number][] = [
 ];
 
 /** Returns the rate per second. */
-async function turn(clients: readonly Redis[], work: Work, atOnce: number): Promise<number> {
+async function turn<Client>(clients: readonly Client[], work: Work<Client>, atOnce: number): Promise<number> {
   const began = performance.now();
   let done = 0;
-  const repeat = async (client: Redis) => {
-    for (; performance.now() < began + TURN_MS; done++) await work(client, Math.floor(Math.random() * USERS));
+  const repeat = async (client: Client) => {
+    for (; performance.now() < began + TURN_MS; done++) await work(client, Math.floor(Math.random() * KEYS));
   };
   await Promise.all(Array.from({ length: atOnce }, (_, i) => repeat(clients[i % clients.length])));
   return (1000 * done) / (performance.now() - began);
@@ -83,26 +83,44 @@ async function startOpponent(scope: Scope, folder: string): Promise<() => Redis>
     new Redis(port, HOST, { tls: { ca: readFileSync(file('ca.crt')), checkServerIdentity: () => undefined } });
 }
 
-export async function firstClusterTable(rounds: number): Promise<string> {
+/** Runs a load on Gramme's clients and on the opponent's in turns. Returns the cells of both rates and of their ratio. */
+export async function compare<Client>(
+  systems: Client[][],
+  work: Work<Client>,
+  atOnce: number,
+  rounds: number,
+): Promise<Row> {
+  const rates = systems.map((): number[] => []);
+  for (let round = 0; round < 2 * rounds; round++)
+    for (const [i, clients] of systems.entries()) rates[i].push(await turn(clients, work, atOnce));
+  const [ours, theirs, ratio] = middleRound(rates[0].slice(rounds), rates[1].slice(rounds), (rate) => rate);
+  return [`${thousands(ours)}/s`, `${thousands(theirs)}/s`, ratio.toFixed(2)];
+}
+
+/** Starts both systems, and passes on a function for each that opens a client. */
+export async function withFirstCluster<T>(use: (...openers: (() => Redis)[]) => Promise<T>): Promise<T> {
   const scope = new ManualScope();
   try {
     const cluster = await Rehearsal.init(scope, join(temporaryDirectory(scope), 'cluster'), 'locks=lock:');
     await cluster.startAll();
     const openers = [() => connect(HOSTS, appLogin(cluster.folder)), await startOpponent(scope, cluster.folder)];
-    const systems = openers.map((open) => Array.from({ length: CONNECTIONS }, open));
-    for (const client of systems.flat()) atEnd(scope, () => client.disconnect());
-    for (const [client] of systems) await Promise.all(Array.from({ length: USERS }, (_, user) => write(client, user)));
-    const rows: Row[] = [];
-    for (const [name, work, atOnce] of LOADS) {
-      const rates = systems.map((): number[] => []);
-      for (let round = 0; round < 2 * rounds; round++)
-        for (const [i, clients] of systems.entries()) rates[i].push(await turn(clients, work, atOnce));
-      const [ours, theirs, ratio] = middleRound(rates[0].slice(rounds), rates[1].slice(rounds), (rate) => rate);
-      rows.push([name, `${thousands(ours)}/s`, `${thousands(theirs)}/s`, ratio.toFixed(2)]);
-    }
-    const how = `${thousands(USERS)} keys of ${VALUE.length} bytes; the middle of ${rounds} warm rounds`;
-    return markdown(rows, [`${machine()}; ${how}`], ['', 'Gramme', peerName(), 'ratio']);
+    const closing = (client: Redis) => {
+      atEnd(scope, () => client.disconnect());
+      return client;
+    };
+    return await use(...openers.map((open) => () => closing(open())));
   } finally {
     await scope.end();
   }
+}
+
+export function firstClusterTable(rounds: number): Promise<string> {
+  return withFirstCluster(async (...openers) => {
+    const systems = openers.map((open) => Array.from({ length: CONNECTIONS }, open));
+    for (const [client] of systems) await Promise.all(Array.from({ length: KEYS }, (_, user) => write(client, user)));
+    const rows: Row[] = [];
+    for (const [name, work, atOnce] of LOADS) rows.push([name, ...(await compare(systems, work, atOnce, rounds))]);
+    const how = `${thousands(KEYS)} keys of ${VALUE.length} bytes; the middle of ${rounds} warm rounds`;
+    return markdown(rows, [`${machine()}; ${how}`], ['', 'Gramme', peerName(), 'ratio']);
+  });
 }

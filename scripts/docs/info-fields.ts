@@ -184,6 +184,10 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       writes_undone: 'Writes that were rolled back before the client got a reply.',
       reruns: 'Commands that were run again.',
       acks_with_news: 'Acknowledgements from replicas that had newer state than the coordinator.',
+      reads_with_read_lease:
+        'Reads that this node has answered alone, under its [read lease](../CONSISTENCY.md#read-leases).',
+      reads_without_read_lease: 'Reads of ordinary keys that another replica had to confirm.',
+      read_lease_revocations: 'Times that writes at this node waited for the end of a read lease that it had granted.',
       reads_compared: 'Reads for which this node compared its copy with that of a replica.',
       quorum_reads:
         'Reads of R replicas, made because the coordinator might have missed a write, or for the option `R`.',

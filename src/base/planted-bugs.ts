@@ -128,6 +128,12 @@ export const breaks = {
   repliesBeforeWrite: false,
   /** A start reads the records that a reused file of a log has from its earlier use. */
   readsReusedFiles: false,
+  /** The lead relies on its last grants of a read lease without looking at a clock. */
+  ignoresLeaseClock: false,
+  /** A node that has granted a read lease writes before the lead has confirmed the revocation. */
+  writesBeforeRevocation: false,
+  /** The lead keeps its read lease after it has rolled a write back. */
+  keepsLeaseAfterRollback: false,
 };
 
 export type Break = keyof typeof breaks;

@@ -20,6 +20,7 @@ interface ClusterView extends GroupsView {
   readonly readiness: Readiness;
   readonly otherSites: OtherSites;
   readonly routes: Routes;
+  readonly readGrants: { admitsWrite(): boolean };
 }
 
 export class NodeStatus {
@@ -126,8 +127,9 @@ export class NodeStatus {
   mayRemove(partition: number): boolean {
     // The data of an expelled node is left untouched for `gramme recover`.
     if (this.isExpelled) return false;
+    const { routes, readiness, readGrants } = this.cluster;
     return (
-      this.isAlone || (this.cluster.routes.coordinates(partition) && this.cluster.readiness.isFullyInSync(partition))
+      this.isAlone || (routes.coordinates(partition) && readiness.isFullyInSync(partition) && readGrants.admitsWrite())
     );
   }
 }

@@ -22,6 +22,7 @@ export const WAIT_REASONS = {
   leases: 'leases on the keys of other nodes',
   leased_key: 'the end of a lease that another command has on one of their keys',
   handover: 'the last writes of the node that has coordinated their keys before',
+  read_lease: 'the end of a read lease that this node has granted to the lead',
   rerun: 'an earlier write that was rolled back, and runs again',
   undecided_write: 'the outcome of an earlier write that may be rolled back',
   backlog: 'the replicas to acknowledge earlier writes',

@@ -80,6 +80,10 @@ export class FeedReceiver {
       timers.after(RETRY_MS, again);
       return false;
     }
+    if (!cluster.readGrants.admitsWrite()) {
+      void cluster.readGrants.whenEnded().then(again);
+      return false;
+    }
     const task = store.scheduler.tasks.feed;
     for (; at < buf.length; at = record.end) {
       if (STEP_BYTES.isExceededBy(at - from) && task.mustYield()) {

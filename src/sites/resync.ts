@@ -139,8 +139,8 @@ export class Resync {
    * site, unless too few home replicas are reachable for a read quorum.
    */
   private isUpToDate(p: number): boolean {
-    const { readiness, ring, peers, options, trees } = this.deps.cluster;
-    if (!trees.isReady(p)) return false;
+    const { readiness, readGrants, ring, peers, options, trees } = this.deps.cluster;
+    if (!trees.isReady(p) || !readGrants.admitsWrite()) return false;
     if (readiness.isFullyInSync(p)) return true;
     const homes = ring.homes(p);
     return homes.filter((id) => peers.isHealthy(id)).length < Math.min(options.r, homes.length);

@@ -90,8 +90,9 @@ export class SiteBus {
       uncommitted,
     }));
     const limits = { callMs: SITE_TIMEOUT_MS, sessionMs: SITE_TIMEOUT_MS };
+    const isWithheld = () => !cluster.readGrants.admitsWrite();
     this.exchange = new MerkleExchange(
-      { store, trees, clock, rpc, stateTransfer, fetcher, passOn, showsOnlyStored: true },
+      { store, trees, clock, rpc, stateTransfer, fetcher, passOn, isWithheld, showsOnlyStored: true },
       this.stats,
       limits,
     );

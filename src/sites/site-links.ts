@@ -91,7 +91,9 @@ export class SiteLinks {
     rpc.on(TELL_FLOORS, async (peer, r) => {
       const [site, floors] = [list.get(nodeOf(peer).site!.id)!, readFloors(r)];
       if (site.isForgotten || deps.cluster.otherSites.barsFloors(floors)) throw new Error('the flush is refused');
-      await deps.server.adoptFloors(floors, `a client of site ${siteNameOf(site)}`);
+      const adopt = () => deps.server.adoptFloors(floors, `a client of site ${siteNameOf(site)}`);
+      const isNew = deps.store.keys.databases.some(({ index, floor }) => floors[index] > floor);
+      await (isNew ? deps.cluster.readGrants.whileWriting(adopt) : adopt());
       await deps.store.journal.flush();
     });
     bus.linkDown.add((node) => this.onLinkDown(node));

@@ -184,6 +184,10 @@ export class Sites implements OtherSites {
     if (!breaks.reapsWithoutSites) this.tombstones?.drop(p, list);
   }
 
+  get isExchanging(): boolean {
+    return this.links?.bus.exchange.isBusy ?? false;
+  }
+
   get isUnlinked(): boolean {
     return (this.links?.bus.nodes.size ?? 0) === 0;
   }

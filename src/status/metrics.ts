@@ -198,6 +198,12 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     "Times that a client's input had to wait for commands in flight.",
     () => routing.backpressure.timesHeld,
   );
+  counter(
+    'reads_with_read_lease',
+    'Reads that the lead has answered alone, under its read lease.',
+    () => routing.stats.leasedReads,
+  );
+  counter('reads_without_read_lease', 'Reads that another replica has confirmed.', () => routing.stats.confirmedReads);
   counter('commands_retried', 'Forwarded commands that were sent again.', () => routing.stats.retried);
   counter(
     'commands_answered_by_receipts',

@@ -207,6 +207,12 @@ export const MESSAGES_HELD = 68;
 /** Asks for the messages of one node that the sender has missed. OLD_MESSAGES is the response. */
 export const ASK_MESSAGES = 69;
 export const OLD_MESSAGES = 70;
+/** Asks a member for a grant of a read lease (`readiness/read-lease`). READ_LEASE is the response, if there is one. */
+export const ASK_READ_LEASE = 71;
+export const READ_LEASE = 72;
+/** Asks the lead to stop relying on the sender's grant. READ_LEASE_REVOKED is the response. */
+export const REVOKE_READ_LEASE = 73;
+export const READ_LEASE_REVOKED = 74;
 
 /**
  * Returns true if a message of this kind makes its sender depend on the receiver for a while, so that the receiver
@@ -248,6 +254,9 @@ const LANES: ReadonlyMap<number, number> = new Map([
   [MESSAGES_HELD, REPLICATE],
   [OLD_MESSAGES, REPLICATE],
   [ASK_DELIVERED, REPLICATE],
+  // A grantor must have the lead's earlier writes, and a revocation must not overtake the grant that it ends.
+  [ASK_READ_LEASE, REPLICATE],
+  [REVOKE_READ_LEASE, READ_LEASE],
   // A vote for moving keys must arrive after the voter's writes to these keys.
   [GROUP_LIST, REPLICATE],
   // The commands of a client connection must start in order, whichever kind of message forwards them.

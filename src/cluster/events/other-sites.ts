@@ -38,6 +38,8 @@ export interface OtherSites {
   readonly apart: readonly string[];
   /** True if data that could resurrect a deleted key may be in flight between sites. */
   readonly hasWork: boolean;
+  /** True while this node compares a partition with another site, and so may merge its keys at any time. */
+  readonly isExchanging: boolean;
   /** True if this node has no link to another site now. */
   readonly isUnlinked: boolean;
   readonly feed: RecordFeed | null;
@@ -69,6 +71,7 @@ export const NO_OTHER_SITES: OtherSites = {
   listHash: 0,
   apart: [],
   hasWork: false,
+  isExchanging: false,
   isUnlinked: true,
   feed: null,
   mayMergeInto: () => true,

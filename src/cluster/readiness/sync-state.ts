@@ -55,7 +55,7 @@ export class SyncState {
   /** For each partition, the other home replicas with which it was compared since it last fell out of sync. */
   private readonly comparedWith: Set<string>[] = [];
   /** Grows whenever a partition falls out of sync. */
-  private epoch = 0;
+  epoch = 0;
   /** For each partition, the epoch in which it last fell out of sync. Comparisons from earlier epochs do not count. */
   private readonly lostAt: Float64Array;
   /**

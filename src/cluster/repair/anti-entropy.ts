@@ -245,29 +245,36 @@ export class AntiEntropy {
   /**
    * Runs one anti-entropy round with a peer, over all partitions of which both nodes are replicas.
    * @param piece Runs each unit of the round's work. The default runs it under the background scheduler.
+   * @param onSame Is called for each partition of which this node has all that the peer had when the round began.
    */
   async runRound(
     peer: Peer,
     piece: Piece = (work) => this.task.runPiece(work),
     isSkipped = (_p: number) => false,
+    onSame = (_p: number) => {},
   ): Promise<void> {
     this.stats.rounds++;
     const shared: number[] = [];
     for (let p = 0; p < this.deps.ring.partitions; p++)
       if (this.sharesPartition(peer, p) && !isSkipped(p)) shared.push(p);
     if (shared.length === 0) return;
-    let differ = await piece(() => this.exchanges.compareRoots(peer, shared));
+    const compare = async (list: number[]) => {
+      const differing = await piece(() => this.exchanges.compareRoots(peer, list));
+      for (const p of list) if (!differing.has(p)) onSame(p);
+      return differing;
+    };
+    let differ = await compare(shared);
     if (differ.size === 0) return;
     // Writes in flight make roots differ briefly, so compare again after a pause before repairing.
     await new Promise<void>((resolve) => this.deps.timers.after(50, resolve));
     const again = shared.filter((p) => differ.has(p));
-    differ = await piece(() => this.exchanges.compareRoots(peer, again));
+    differ = await compare(again);
     const queue = [...differ];
     const worker = async (): Promise<void> => {
       for (let p = queue.pop(); p !== undefined; p = queue.pop()) {
         // The ring may have changed while this partition waited for the scheduler.
         await piece(async () => {
-          if (this.sharesPartition(peer, p)) await this.exchanges.exchange(peer, p);
+          if (this.sharesPartition(peer, p) && !isSkipped(p) && (await this.exchanges.exchange(peer, p))) onSame(p);
         });
       }
     };

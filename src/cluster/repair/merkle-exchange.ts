@@ -96,6 +96,10 @@ export class MerkleExchange {
     deps.rpc.on(ASK_ROOTS, (peer, r, w) => this.onAskRoots(peer, r, w));
   }
 
+  get isBusy(): boolean {
+    return this.sessions.size > 0;
+  }
+
   // ------------------------------------------------------------------ roots
 
   /** Returns the partitions in `list` whose Merkle roots differ at the peer, or that the peer cannot compare yet. */

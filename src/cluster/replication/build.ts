@@ -13,6 +13,7 @@ import type { Tick } from '../events/cluster-events.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
 import type { OtherSites } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
+import type { ReadGrants } from '../readiness/read-grants.ts';
 import type { Readiness } from '../readiness/readiness.ts';
 import { ColdKeys } from './cold-keys.ts';
 import { FanOut } from './fan-out.ts';
@@ -40,6 +41,7 @@ interface Deps {
   log: Log;
   options: RouteOptions & { wantsLead: () => boolean; queueBytes: number };
   readiness: Readiness;
+  readGrants: ReadGrants;
   undecidedWritesOf: UndecidedWritesOf;
   /** Returns the other sites, which are opened after the cluster. */
   otherSites: () => OtherSites;
@@ -102,6 +104,7 @@ export function buildReplication(deps: Deps) {
     log,
     replyCache,
     fences,
+    readGrants: deps.readGrants,
     events: {
       addHint,
       onPiggybackedReply: (peer, tag, id, buf, start, end) =>

@@ -5,12 +5,16 @@
  * (`receiver`). If loading a key is slow on the coordinator, the replicas are therefore asked to load it in parallel,
  * before the command runs. Only the commands that need the key then wait. Replicas load the contents (leaves) of a
  * large collection only if the coordinator needs all of them for a write.
+ *
+ * Replicas see no read that a read lease covers. They are sent a sample of those keys, so that the keys in use stay in
+ * their memory for a failover.
  */
 
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { maxOf, pushAt } from '../../base/lists.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
-import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
+import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_LOAD, type Rpc } from '../bus/rpc.ts';
@@ -22,6 +26,10 @@ const SLOW_MS = 5;
 const WAIT_FACTOR = 2;
 /** The timeout of the load request, in ms. */
 const ANSWER_MS = 60_000;
+/** One in this many reads is sampled. A sample is sent after `SAMPLE_MS`, and has at most `MAX_SAMPLE_BYTES` of keys. */
+const SAMPLE_EVERY = tunable('read-sample-every', 64, 1);
+const SAMPLE_MS = 50;
+const MAX_SAMPLE_BYTES = 64 * 1024;
 
 interface Deps {
   store: Store;
@@ -35,6 +43,10 @@ interface Deps {
 
 export class ColdKeys {
   private readonly deps: Deps;
+  private unsampled = 0;
+  /** The sample that is being collected or loaded, and the size of its keys. */
+  private sampled: KeyPlace[] = [];
+  private sampledBytes = 0;
 
   constructor(deps: Deps) {
     this.deps = deps;
@@ -92,6 +104,28 @@ export class ColdKeys {
     return asked;
   }
 
+  /** Notes a read of the key buf[start, end) that no replica sees. */
+  sample(db: Database, buf: Buffer, start: number, end: number): void {
+    const { store, timers } = this.deps;
+    if (!SAMPLE_EVERY.isReachedBy(++this.unsampled)) return;
+    this.unsampled = 0;
+    if (this.sampledBytes + end - start > MAX_SAMPLE_BYTES) return;
+    this.sampledBytes += end - start + 1;
+    const place = { ...store.placeOf(db, buf.latin1Slice(start, end)), leaves: NO_LEAVES };
+    if (this.sampled.push(place) === 1) timers.after(SAMPLE_MS, () => void this.sendSample());
+  }
+
+  /** Makes the replicas load the sample. A slow disk there makes the next sample wait, so no requests pile up. */
+  private async sendSample(): Promise<void> {
+    const { store, routes, rpc } = this.deps;
+    const { targets } = routes.of(store.keys.partitionOf(this.sampled[0].slot)).write;
+    const fill = (w: ByteWriter) => writePlaces(w, this.sampled);
+    this.sampledBytes = Number.POSITIVE_INFINITY;
+    await Promise.allSettled(targets.map((peer) => rpc.call(peer, ASK_LOAD, fill, ANSWER_MS)));
+    [this.sampled, this.sampledBytes] = [[], 0];
+  }
+
+  /** Loads the keys that are cold, and counts a use of the others. */
   private async onLoad(r: ByteReader): Promise<void> {
     const { store } = this.deps;
     const cold: KeyPlace[] = [];
@@ -100,7 +134,9 @@ export class ColdKeys {
       if (db === undefined) throw new TruncatedError();
       const place = store.placeOf(db, r.str());
       if (r.u8() === 0) place.leaves = NO_LEAVES;
+      const name = Buffer.from(place.key, 'latin1');
       if (!store.keys.isAtHand(place)) cold.push(place);
+      else store.keys.contextHashOf(db, name, 0, name.length, place.slot, true);
     }
     if (cold.length > 0) await store.keyCache.load(cold, store.keyCache.objectLimit);
   }

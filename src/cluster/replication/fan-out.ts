@@ -9,6 +9,7 @@
 
 import { assert } from '../../base/assert.ts';
 import { u32At } from '../../base/bytes.ts';
+import { breaks } from '../../base/planted-bugs.ts';
 import { Context } from '../../causality/context.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
@@ -32,6 +33,7 @@ interface Deps {
   uncommitted: UncommittedWrites;
   otherSites: () => OtherSites;
   hasOlderMember: () => boolean;
+  readGrants: { readonly isBound: boolean };
 }
 
 /** How the records of a command are sent. */
@@ -79,6 +81,10 @@ export class FanOut {
     const count = outbox.count;
     if (count === 0) return null;
     assert(!keys.isLogged(outbox.slots[0]), 'a write to a key group is replicated only by its log');
+    assert(
+      !this.deps.readGrants.isBound || breaks.writesBeforeRevocation,
+      'a node that has granted a read lease does not write',
+    );
     const { w } = this.store.journal;
     const { replicator, uncommitted } = this.deps;
     if (this.dropsSealed()) return null;

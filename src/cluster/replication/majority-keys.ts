@@ -40,6 +40,10 @@ export class MajorityKeys {
     return this.patterns.includes('*') ? this.strict : this.usual;
   }
 
+  isStrict(routes: Routes): boolean {
+    return routes === this.strict;
+  }
+
   routesOf(key: string): Routes {
     return this.patterns.some((pattern) => globMatch(pattern, key)) ? this.strict : this.usual;
   }

@@ -232,12 +232,12 @@ function flushThroughLogs(
   { server, keys, whole, argv }: CommandContext,
   flush: () => Promise<void> | null,
 ): Promise<void> {
-  const { groups } = server.routing!.cluster;
+  const { groups, readGrants } = server.routing!.cluster;
   if (whole !== argv) throw FLUSH_NOT_ALONE;
   const fed = keys.groups.list.find(groups.isFed);
   if (fed !== undefined)
     throw new RetryableError(`READONLY another site owns the group ${fed.name}: flush there (site-owner)`);
-  return groups.flush(flush);
+  return readGrants.whileWriting(() => groups.flush(flush));
 }
 
 function isPristine(db: Database): boolean {

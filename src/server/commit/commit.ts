@@ -46,7 +46,17 @@ type RunnerView = Pick<
 
 type ClusterView = Pick<
   Cluster,
-  'status' | 'peers' | 'ring' | 'replicator' | 'fanOut' | 'uncommitted' | 'replyCache' | 'hasOlderMember'
+  | 'status'
+  | 'peers'
+  | 'ring'
+  | 'replicator'
+  | 'fanOut'
+  | 'uncommitted'
+  | 'replyCache'
+  | 'hasOlderMember'
+  | 'readLease'
+  | 'majorityKeys'
+  | 'coldKeys'
 >;
 
 /** A list of length one, so that the loop over a single-key command's keys needs no allocation. */
@@ -69,6 +79,8 @@ interface Deps {
 }
 
 export class Commit {
+  /** Counts the reads that a read lease has covered, and those that another replica had to confirm. */
+  readonly stats = { leasedReads: 0, confirmedReads: 0 };
   private readonly runner: RunnerView;
   private readonly cluster: ClusterView;
   private readonly current: CurrentCommand;
@@ -314,8 +326,8 @@ export class Commit {
   }
 
   /**
-   * Asks other replicas to compare the keys that a command has read with their own copies (the read quorum). Even if no
-   * replica is asked, a command that may have seen an uncommitted write is recorded as an operation, because it must
+   * Asks other replicas to compare the keys that a command has read with their own copies (the read quorum), unless
+   * a read lease covers them. Even if no replica is asked, a command that may have seen an uncommitted write is recorded as an operation, because it must
    * run again if that write is rolled back.
    * @param failed True if the command replied with an error. The error may depend on the keys' values, or may have been
    *   raised before the keys were looked up.
@@ -333,7 +345,8 @@ export class Commit {
     const { keys } = runner;
     let opNumber = NO_OPERATION;
     let replicaSet: ReplicaSet | null = null;
-    let hasSeenUncommitted = false;
+    let mustRecord = false;
+    let isLeaseValid: boolean | null = null;
     const hasOneKey = command.onlyKey > 0;
     const onlyInspects = command.looks;
     const positions = hasOneKey ? SINGLE_KEY : (runner.table.keyPositions(command.spec, argv) ?? []);
@@ -344,12 +357,24 @@ export class Commit {
       const from = offsets[2 * position];
       const to = offsets[2 * position + 1];
       const slot = hasOneKey ? this.current.slot : argv.slot(position, keys.groups);
-      const { read } = hasOneKey ? this.current.route! : this.current.routes.of(keys.partitionOf(slot));
-      const asksReplicas =
+      const partition = keys.partitionOf(slot);
+      const { read } = hasOneKey ? this.current.route! : this.current.routes.of(partition);
+      const needsSecond =
         this.current.isCompared && read.targets.length > 0 && (!failed || keys.isKnown(db, argv.str(position), slot));
-      if (!asksReplicas && !cluster.uncommitted.isOpen(slot) && !this.laterCommands.needsAllReads) continue;
+      const mayLease = needsSecond && read.targets.length === 1 && (isLeaseValid ??= this.hasReadLease());
+      let isLeased = mayLease && cluster.readLease.vouchesFor(partition);
+      if (isLeased && !runner.store.keyCache.isAllResident) {
+        // Unnoticed damage to the data file can hide a row, so a replica confirms that a key does not exist.
+        isLeased =
+          keys.isKnown(db, argv.str(position), slot) && keys.contextHashOf(db, buf, from, to, slot, false) !== 0;
+        if (isLeased && !onlyInspects) cluster.coldKeys.sample(db, buf, from, to);
+      }
+      const asksReplicas = needsSecond && !isLeased;
+      // A later write of a session takes the reply along (`overtaken-reads.ts`).
+      const isKept = (isLeased && client.stamp !== null) || this.laterCommands.needsAllReads;
+      if (!asksReplicas && !isKept && !cluster.uncommitted.isOpen(slot)) continue;
       if (!this.current.isReplicaRead) cluster.uncommitted.noteRead(slot, cluster.replicator.quorumBatch().n);
-      hasSeenUncommitted ||= !asksReplicas;
+      mustRecord ||= !asksReplicas;
       if (!asksReplicas) continue;
       replicaSet ??= read;
       let hash = 0;
@@ -361,7 +386,9 @@ export class Commit {
       else cluster.replicator.addReplicaSet(cluster.replicator.quorumBatch(), read);
       cluster.replicator.compare(read, opNumber, db.index, buf, from, to, hash, onlyInspects);
     }
-    if (opNumber === NO_OPERATION && !hasSeenUncommitted) return null;
+    if (opNumber !== NO_OPERATION) this.stats.confirmedReads++;
+    else if (isLeaseValid === true) this.stats.leasedReads++;
+    if (opNumber === NO_OPERATION && !mustRecord) return null;
     replicaSet ??= this.emptyReplicaSet;
     if (opNumber === NO_OPERATION) opNumber = cluster.replicator.beginOperation(replicaSet);
     const quorumBatch = cluster.replicator.quorumBatch();
@@ -373,6 +400,12 @@ export class Commit {
     this.order.onRanHere(client, quorumBatch, this.current.isReplicaRead, !hasOneKey);
     if (command.usesAnyKey) this.laterCommands.onScriptRan(quorumBatch);
     return quorumBatch;
+  }
+
+  /** Returns true if this node has a read lease, and the running command may use it in place of a second replica. */
+  private hasReadLease(): boolean {
+    const { isReplicaRead, routes } = this.current;
+    return !isReplicaRead && !this.cluster.majorityKeys.isStrict(routes) && this.cluster.readLease.isValid();
   }
 
   /**

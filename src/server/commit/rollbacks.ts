@@ -12,6 +12,7 @@
 
 import { assert } from '../../base/assert.ts';
 import { errorBytes, NO_HOMES_TO_READ, TOO_MANY_RERUNS } from '../../base/errors.ts';
+import { breaks } from '../../base/planted-bugs.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { nameOf } from '../../cluster/leases/lock-table.ts';
@@ -60,6 +61,7 @@ type ClusterView = Pick<
   | 'sleep'
   | 'flushWrites'
   | 'replyCache'
+  | 'readLease'
 >;
 
 /** A command is rerun at most this many times. After that its client gets `-TRYAGAIN`. */
@@ -300,6 +302,8 @@ export class Rollbacks {
       runs.every(({ op }) => op.state === RETRACTED),
       'a command is rolled back only after its reply is retracted',
     );
+    // A replica may have a write that is taken back here, and another node may yet acknowledge it.
+    if (!breaks.keepsLeaseAfterRollback) cluster.readLease.forget();
     const { hasErased, dropped } = this.commandUndo.undoAll(runs);
     this.resumeAfterUndo(runs, dropped);
     return hasErased;

@@ -148,6 +148,7 @@ export class ClusterRouting implements Routing, CommandRouting {
     return {
       ...this.router.stats,
       ...this.quorums.stats,
+      ...this.commit.stats,
       followed: this.order.timesWaited,
       ...this.forwardSender.stats,
       ...this.forwardReceiver.stats,

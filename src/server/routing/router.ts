@@ -132,7 +132,10 @@ export class Router {
     this.runner.keys.undoLog.isRecording = false;
     const { cluster } = this;
     if (!cluster.status.isAlone && !isInternal(client) && !this.order.mayBegin(client, command, argv)) return 'wait';
-    if (command.write && (cluster.status.isAlone || !command.keyed)) this.noteWrite(client, command, ANYWHERE);
+    if (command.write && (cluster.status.isAlone || !command.keyed || command.local)) {
+      if (this.waitForRevocation(client, argv)) return 'wait';
+      if (cluster.status.isAlone || !command.keyed) this.noteWrite(client, command, ANYWHERE);
+    }
     if (!command.keyed || command.local) return command.publishes ? this.gate.checkPublisher(client, argv) : 'run';
     const asMember = this.gate.checkMembership(client, argv);
     if (asMember !== 'run') return asMember;
@@ -424,10 +427,18 @@ export class Router {
    * @param followsUncommitted True if the command writes to a slot on which an earlier command may still be rerun.
    */
   private admitHere(client: Client, command: Command, argv: Argv, followsUncommitted: boolean): Outcome {
-    if (command.write && this.waitForBacklog(client, argv)) return 'wait';
+    if (command.write && (this.waitForRevocation(client, argv) || this.waitForBacklog(client, argv))) return 'wait';
     this.stats.local++;
     if (command.write) this.classifyWrite(client, command, argv, followsUncommitted);
     return 'run';
+  }
+
+  /** Suspends a write and returns true if the lead may still answer reads under a read lease that this node has granted. */
+  private waitForRevocation(client: Client, argv: Argv): boolean {
+    const { readGrants } = this.cluster;
+    if (readGrants.admitsWrite()) return false;
+    void readGrants.whenEnded().then(this.suspend(client, argv, 'read_lease'));
+    return true;
   }
 
   /**

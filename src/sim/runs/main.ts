@@ -14,6 +14,7 @@ import { runOperators } from '../faults/operators.ts';
 import { cellsOf, playCell } from './end-scenes.ts';
 import { HELP } from './help.ts';
 import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
+import { drawReadPlan, runReads } from './read-run.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { drawSessionPlan, runSessions } from './session-run.ts';
 import { playWaitScene, WAIT_SCENES } from './wait-scenes.ts';
@@ -39,6 +40,7 @@ interface Asked {
   operators: number | null;
   playsWaitScenes: boolean;
   hasSessions: boolean;
+  hasReads: boolean;
   trace: boolean;
   history: string | null;
   /** True if the limits that no run has reached, and the counts of waits, are to be listed. */
@@ -54,7 +56,7 @@ function read(argv: string[]): Asked | null {
       ...{ faults: text, features: text, limits: text, strict: flag, linearizable: flag, mixed: flag, parts: text },
       ...{ direct: text, bursts: text, multi: text, json: text, transfers: text, messages: text, jobs: text },
       ...{ groups: text, regroup: flag, operators: text, trace: flag, history: text, reached: flag },
-      ...{ 'wait-scenes': flag, sessions: flag },
+      ...{ 'wait-scenes': flag, sessions: flag, reads: flag },
     },
   });
   const range = /^(\d+)(?:-(\d+))?$/.exec(values.seeds ?? values.seed ?? '');
@@ -88,6 +90,7 @@ function read(argv: string[]): Asked | null {
     operators: values.operators === undefined ? null : Number(values.operators),
     playsWaitScenes: values['wait-scenes'],
     hasSessions: values.sessions,
+    hasReads: values.reads,
     trace: values.trace,
     history: values.history ?? null,
     listsLimits: values.reached,
@@ -167,9 +170,9 @@ async function main(argv: string[]): Promise<number> {
       runs++;
       continue;
     }
-    if (asked.hasSessions) {
-      const plan = drawSessionPlan(seed);
-      const problems = problemsOf(await runSessions(plan, print));
+    if (asked.hasSessions || asked.hasReads) {
+      const plan = asked.hasReads ? drawReadPlan(seed) : drawSessionPlan(seed);
+      const problems = problemsOf(await ('trouble' in plan ? runSessions(plan, print) : runReads(plan, print)));
       runs++;
       if (problems.length > 0) failed.push(String(seed));
       const shown = [JSON.stringify(plan), ...problems.slice(0, MAX_PROBLEMS_SHOWN)];

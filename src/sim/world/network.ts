@@ -403,6 +403,11 @@ export class SimNetwork {
     for (const end of [...this.ends]) if (end.local === a && end.remote === b) this.breakSession(end);
   }
 
+  /** Resets only the ends that `a` has of its sessions with `b`, as a firewall may. */
+  resetAt(a: string, b: string): void {
+    for (const end of [...this.ends]) if (end.local === a && end.remote === b) this.breakEnd(end);
+  }
+
   private breakEnd(end: End): void {
     if (!end.isOpen) return;
     end.isOpen = false;

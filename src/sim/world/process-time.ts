@@ -9,7 +9,7 @@ export class ProcessTime extends PausableTime {
   /** The offset of this process's wall clock from the true time, in ms. */
   skewMs: number;
   private readonly world: Clock;
-  private readonly startMs: number;
+  private startMs: number;
   private readonly onThrow: (error: unknown) => void;
   /** When the present computation ends, on the world's monotonic clock. */
   private busyUntilMs = 0;
@@ -33,6 +33,11 @@ export class ProcessTime extends PausableTime {
 
   spend(ms: number): void {
     this.busyUntilMs = this.world.monotonic() + this.aheadMs + ms;
+  }
+
+  /** Makes the monotonic clock omit the last `ms`, for which the process was paused. */
+  omit(ms: number): void {
+    this.startMs -= ms;
   }
 
   override now(): number {

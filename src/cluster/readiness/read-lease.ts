@@ -1,0 +1,147 @@
+/**
+ * Lets the lead answer reads from its own copy, without a confirmation by another replica
+ * (docs/internals/REPLICATION.md#a-read-under-a-read-lease). The lead holds a *read lease* while it has a grant of every
+ * other member (`read-grants.ts`). It asks for grants only while it serves reads, so an idle cluster sends nothing.
+ *
+ * Invariant: the read lease covers a partition only if this node *vouches* for it. That is so once the partition has been
+ * compared with all its replicas, after grants with the present marks. Whenever this node may have come to lack a write,
+ * it begins a new *term*, in which no earlier grant or comparison counts.
+ */
+import { type ByteReader, encode } from '../../base/bytes.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import { ASK_READ_LEASE, READ_LEASE, READ_LEASE_REVOKED, REVOKE_READ_LEASE } from '../bus/messages.ts';
+import type { Peer, Peers } from '../bus/peers.ts';
+import type { MessageHandlers } from '../events/message-handlers.ts';
+import type { Ring } from '../membership/ring-state.ts';
+
+/** The lead relies on a grant for this many ms from when it has asked. The rest of `GRANT_MS` is for unequal clocks. */
+export const READ_LEASE_MS = 100;
+/** The lead asks again after this many ms, so that a grant may take the rest of the time to arrive. */
+const RENEW_MS = 35;
+/** The shortest time between the beginnings of two comparisons, in ms. */
+const VOUCH_MS = 1000;
+
+interface Deps {
+  /** The machine's own clocks. The time on which the nodes have agreed follows the monotonic clock. */
+  clock: { monotonic(): number; wallNow(): number };
+  messages: MessageHandlers;
+  peers: Peers;
+  ring: Ring;
+  partitions: number;
+  /** Returns the id of the lead, or null if the cluster has none or is not calm (`cluster/read-leases`). */
+  calmLead(): string | null;
+  /** Returns what this node and a grantor must agree on. */
+  terms(): string;
+  /** Returns a number that grows whenever the routes change or a partition falls out of sync. */
+  epoch(): number;
+  /** Repairs partitions with a peer, and calls `onSame` for each of which this node then has all that the peer had. */
+  compare(peer: Peer, isSkipped: (p: number) => boolean, onSame: (p: number) => void): Promise<void>;
+}
+
+/** A grant, with the times until which this node relies on it, on its monotonic clock and on its wall clock. */
+interface Grant {
+  readonly mark: number;
+  readonly until: number;
+  readonly wallUntil: number;
+}
+
+export class ReadLease {
+  private term = 0;
+  private termEpoch = -1;
+  private readonly grants = new Map<Peer, Grant>();
+  /** When the first of all members' grants ends. */
+  private until = Number.NEGATIVE_INFINITY;
+  private wallUntil = Number.NEGATIVE_INFINITY;
+  /** 1 for each partition for which this node vouches. */
+  private readonly vouched: Uint8Array;
+  private readAt = Number.NEGATIVE_INFINITY;
+  private askAt = Number.NEGATIVE_INFINITY;
+  private vouchAt = Number.NEGATIVE_INFINITY;
+  private isComparing = false;
+  private readonly deps: Deps;
+
+  constructor(deps: Deps) {
+    this.deps = deps;
+    this.vouched = new Uint8Array(deps.partitions);
+    deps.messages.on(READ_LEASE, (peer, r) => this.onGrant(peer, r));
+    deps.messages.on(REVOKE_READ_LEASE, (peer, r) => {
+      this.forget();
+      peer.link?.send(READ_LEASE_REVOKED, r.buf, r.pos, r.end, 'prompt');
+    });
+  }
+
+  /**
+   * Returns true if the read lease is valid for a read that has just run, and renews it. A stopped process or a suspended
+   * machine may have received that read much later than the last one, so both clocks are read each time.
+   */
+  isValid(): boolean {
+    const { clock, ring } = this.deps;
+    if (!ring.hasLead || ring.members.length > ring.n) return false;
+    const now = clock.monotonic();
+    if (this.termEpoch !== this.deps.epoch()) this.forget();
+    // A rare read is not worth the messages.
+    if (now >= this.askAt && now - this.readAt < READ_LEASE_MS) this.ask(now);
+    this.readAt = now;
+    return breaks.ignoresLeaseClock ? this.until > 0 : now < this.until && clock.wallNow() < this.wallUntil;
+  }
+
+  vouchesFor(partition: number): boolean {
+    return this.vouched[partition] === 1;
+  }
+
+  /** Ends the read lease and begins a new term, because this node may lack a write that another node has. */
+  forget(): void {
+    this.term++;
+    this.termEpoch = this.deps.epoch();
+    this.until = Number.NEGATIVE_INFINITY;
+    this.grants.clear();
+    this.vouched.fill(0);
+  }
+
+  private ask(now: number): void {
+    const { peers, ring, clock } = this.deps;
+    this.askAt = now + RENEW_MS;
+    if (this.deps.calmLead() !== peers.self) return;
+    const message = encode((w) => {
+      w.str(this.deps.terms());
+      w.u53(this.term);
+      w.f64(now + READ_LEASE_MS);
+      w.f64(clock.wallNow() + READ_LEASE_MS);
+    });
+    for (const id of ring.members)
+      if (id !== peers.self) peers.get(id).link?.send(ASK_READ_LEASE, message, 0, message.length, 'prompt');
+  }
+
+  private onGrant(peer: Peer, r: ByteReader): void {
+    const [mark, term, until, wallUntil] = [r.u53(), r.u53(), r.f64(), r.f64()];
+    const { grants } = this;
+    if (!this.isCurrent(term)) return;
+    if ((grants.get(peer)?.mark ?? mark) !== mark) {
+      this.forget();
+      return;
+    }
+    grants.set(peer, { mark, until, wallUntil });
+    if (grants.size < this.deps.ring.members.length - 1) return;
+    this.until = grants.values().reduce((first, grant) => Math.min(first, grant.until), until);
+    this.wallUntil = grants.values().reduce((first, grant) => Math.min(first, grant.wallUntil), wallUntil);
+    if (!this.isComparing && this.vouched.includes(0) && this.deps.clock.monotonic() >= this.vouchAt) void this.vouch();
+  }
+
+  private isCurrent(term: number): boolean {
+    return term === this.term && this.termEpoch === this.deps.epoch();
+  }
+
+  private async vouch(): Promise<void> {
+    const { term, vouched, deps } = this;
+    const peers = [...this.grants.keys()];
+    const comparisons = new Uint8Array(vouched.length);
+    const isSkipped = (p: number) => vouched[p] === 1 || !this.isCurrent(term);
+    const onSame = (p: number) => {
+      if (++comparisons[p] === peers.length && this.isCurrent(term)) vouched[p] = 1;
+    };
+    this.isComparing = true;
+    this.vouchAt = deps.clock.monotonic() + VOUCH_MS;
+    await Promise.allSettled(peers.map((peer) => deps.compare(peer, isSkipped, onSame)));
+    this.isComparing = false;
+  }
+}
