@@ -8,6 +8,7 @@
  * it begins a new *term*, in which no earlier grant or comparison counts.
  */
 import { type ByteReader, encode } from '../../base/bytes.ts';
+import { minOf } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { ASK_READ_LEASE, READ_LEASE, READ_LEASE_REVOKED, REVOKE_READ_LEASE } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -122,8 +123,8 @@ export class ReadLease {
     }
     grants.set(peer, { mark, until, wallUntil });
     if (grants.size < this.deps.ring.members.length - 1) return;
-    this.until = grants.values().reduce((first, grant) => Math.min(first, grant.until), until);
-    this.wallUntil = grants.values().reduce((first, grant) => Math.min(first, grant.wallUntil), wallUntil);
+    this.until = minOf(grants.values().map((grant) => grant.until));
+    this.wallUntil = minOf(grants.values().map((grant) => grant.wallUntil));
     if (!this.isComparing && this.vouched.includes(0) && this.deps.clock.monotonic() >= this.vouchAt) void this.vouch();
   }
 

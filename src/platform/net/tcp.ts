@@ -256,6 +256,7 @@ class SocketConnection implements Connection {
     this.backlog.flush();
     if (this.pending() > 0 || this.socket.destroyed) return;
     this.owesDrain = false;
+    this.backlog.onDrain();
     this.handler.onDrain();
   };
 

@@ -5,13 +5,17 @@
  * one short line from each of the server's large output buffers, so it would hold far more memory than `pending()`
  * reports. Short writes are therefore copied into chunks, and the socket gets whole chunks.
  */
+import { recycleBuffer, takeBuffer } from '../../base/spare-buffers.ts';
 
 const CHUNK_BYTES = 16 * 1024;
+/** At most this many sent chunks wait for their return to the pool. */
+const MAX_SENT_CHUNKS = 64;
 
 export class WriteBacklog {
   /** The number of bytes in the chunk that is being filled. */
   bytes = 0;
   private chunk: Buffer | null = null;
+  private sent: Buffer[] = [];
   private readonly send: (bytes: Buffer) => void;
 
   /** @param send passes bytes to the socket, which may keep them */
@@ -26,7 +30,7 @@ export class WriteBacklog {
 
   append(buf: Buffer, start: number, end: number): void {
     while (start < end) {
-      this.chunk ??= Buffer.allocUnsafeSlow(CHUNK_BYTES);
+      this.chunk ??= takeBuffer(CHUNK_BYTES);
       const copied = buf.copy(this.chunk, this.bytes, start, end);
       this.bytes += copied;
       start += copied;
@@ -40,6 +44,14 @@ export class WriteBacklog {
     if (chunk === null) return;
     this.chunk = null;
     this.bytes = 0;
+    if (this.sent.length < MAX_SENT_CHUNKS) this.sent.push(chunk);
     this.send(chunk.subarray(0, bytes));
+  }
+
+  /** Returns the chunks to the pool, because the socket has written everything. */
+  onDrain(): void {
+    if (this.sent.length === 0) return;
+    for (const chunk of this.sent) recycleBuffer(chunk);
+    this.sent = [];
   }
 }

@@ -23,6 +23,7 @@ import type { End } from '../../session/connection-ends.ts';
 import { HOLD, STOPPED } from '../../session/connection-state.ts';
 import { weightOf } from '../execution/backpressure.ts';
 import type { Dispatch } from '../execution/dispatch.ts';
+import { endLoans } from '../execution/lent-buffers.ts';
 import type { Output } from '../execution/output.ts';
 import type { ClusterRouting } from '../routing/cluster-routing.ts';
 import type { ClientLimits } from './client-limits.ts';
@@ -281,7 +282,7 @@ export class InputFlow {
 
   onDrain(client: Client): void {
     client.lastMs = this.server.clock.now();
-    this.output.onDrain(client);
+    endLoans(client);
     if (client.connection.pending() <= OUTPUT_PAUSE_BYTES.value / 2) this.stopAwaitingOutput(client);
   }
 
