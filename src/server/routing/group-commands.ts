@@ -104,7 +104,7 @@ export class GroupCommands {
     const places = table.keyPositions(command.spec, argv)!.map((i) => store.placeOf(runner.dbOf(argv, i), argv.str(i)));
     // Keys are loaded completely before the command runs. A write to a partly loaded key could not be undone
     // synchronously if the log does not commit it.
-    const isCold = places.some(({ db, key, slot }) => !keys.isResident(db, key, slot));
+    const isCold = !store.keyCache.isAllResident && places.some(({ db, key, slot }) => !keys.isResident(db, key, slot));
     let wait = isCold ? this.load(command, group, places) : null;
     if (group.isFull) wait ??= group.until(() => !group.isFull || !group.isServing);
     if (wait !== null) {
@@ -174,7 +174,8 @@ export class GroupCommands {
    */
   mayAlsoUse(place: KeyPlace): boolean {
     const { keys, store } = this.runner;
-    return keys.isResident(place.db, place.key, place.slot) && !store.expiry.isDue(place);
+    const isResident = store.keyCache.isAllResident || keys.isResident(place.db, place.key, place.slot);
+    return isResident && !store.expiry.isDue(place);
   }
 
   /**
