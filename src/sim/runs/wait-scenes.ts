@@ -188,6 +188,17 @@ export const WAIT_SCENES: readonly WaitScene[] = [
     },
   },
   {
+    reaches: ['read_lease'],
+    options: { nodes: 3, settings: [['cluster-coordinators', 'one']] },
+    async play(s) {
+      await s.time.sleep(SYNC_MS);
+      const [lead, replica] = s.homes('k');
+      for (const line of ['GET k', 'GET k', 'GET k']) await s.send(line, lead);
+      await s.send('FLUSHALL', replica);
+      await s.expect('null', 'null', 'null', 'OK');
+    },
+  },
+  {
     reaches: ['undecided_write', 'rerun'],
     options: { nodes: 3 },
     async play(s) {
