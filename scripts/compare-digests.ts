@@ -6,7 +6,7 @@
  *
  * It makes the same simulator runs on both trees and compares their digests. A digest covers every message, reply and
  * log line of a run. Equal digests say nothing about code that no run reaches, so the comparison also fails unless the
- * runs of the newer tree make a command wait for every reason (`src/session/wait-reasons.ts`).
+ * runs of the newer tree make a command wait for every reason (`src/connection/wait-reasons.ts`).
  */
 import { execFile, execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { describe } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { hash52 } from '../../src/base/hash.ts';
-import { PROGRAM_WRITES } from '../../src/session/subscriptions.ts';
+import { PROGRAM_WRITES } from '../../src/connection/subscriptions.ts';
 import { longTest } from '../../src/sim/effort.ts';
 import type { Child } from '../harness/child.ts';
 import type { TestNode } from '../harness/node.ts';

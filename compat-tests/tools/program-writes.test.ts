@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import type { Redis } from 'ioredis';
 import { hash52 } from '../../src/base/hash.ts';
-import { PROGRAM_WRITES } from '../../src/session/subscriptions.ts';
+import { PROGRAM_WRITES } from '../../src/connection/subscriptions.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
 import { varied } from '../../src/sim/world/random.ts';
 import type { TestNode } from '../harness/node.ts';

@@ -5,7 +5,7 @@
  */
 
 import { LARGE_CONTEXT_INTERVALS } from '../../src/base/limits.ts';
-import { WAIT_REASONS } from '../../src/session/wait-reasons.ts';
+import { WAIT_REASONS } from '../../src/connection/wait-reasons.ts';
 
 export interface FieldTopic {
   readonly title: string;

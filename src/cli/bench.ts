@@ -4,7 +4,7 @@
  */
 import { setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net';
 import { Cluster, Redis } from 'ioredis';
-import { BENCH_NAME } from '../session/client-libraries.ts';
+import { BENCH_NAME } from '../connection/client-libraries.ts';
 import { FROZEN_MS } from './client/connection.ts';
 import { connectionOptions } from './client/dial-tls.ts';
 import {

@@ -1,7 +1,7 @@
 /**
  * Finds directives that defeat their own purpose, or refer to something that the configuration lacks. They cause only a
  * warning at the start, because a proxy or a change in several steps can be a good reason for them.
- * `session/user-contradictions.ts` does the same for the rules of users.
+ * `connection/user-contradictions.ts` does the same for the rules of users.
  */
 import { isIp, isLoopback, parseAddress } from '../base/address.ts';
 import { hasPeers, isInCluster, listensOnlyOnLoopback } from './cluster-directives.ts';

@@ -4,7 +4,7 @@
  */
 
 import { EVENT_CLASSES } from '../config/value-forms.ts';
-import { CHANNEL } from '../session/subscriptions.ts';
+import { CHANNEL } from '../connection/subscriptions.ts';
 import type { Dispatch } from './execution/dispatch.ts';
 
 /** Prefixes a name with its length. Names may contain any byte, so a separator alone could not delimit them. */

@@ -6,8 +6,8 @@
  * to its peers.
  */
 import type { QuorumBatch } from '../cluster/quorum/quorum-batch.ts';
+import type { Client, ReplyPlaceholder } from '../connection/client.ts';
 import type { Server } from '../services/context.ts';
-import type { Client, ReplyPlaceholder } from '../session/client.ts';
 import type { Connections } from './clients/connections.ts';
 import type { Drain } from './clients/drain.ts';
 import type { Dispatch } from './execution/dispatch.ts';

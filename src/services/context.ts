@@ -3,16 +3,16 @@
 import type { Cluster } from '../cluster/cluster.ts';
 import type { ListChanges } from '../cluster/consensus/list-changes.ts';
 import type { Config } from '../config/config.ts';
+import type { AclLog } from '../connection/acl-log.ts';
+import type { Client } from '../connection/client.ts';
+import type { ConnectionMemory } from '../connection/connection-memory.ts';
+import type { Users } from '../connection/users.ts';
+import type { WatchedKeys } from '../connection/watched-keys.ts';
 import type { BasicPorts } from '../ports/clock.ts';
 import type { Host } from '../ports/host.ts';
 import type { CertificateFacts } from '../ports/transport.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
-import type { AclLog } from '../session/acl-log.ts';
-import type { Client } from '../session/client.ts';
-import type { ConnectionMemory } from '../session/connection-memory.ts';
-import type { Users } from '../session/users.ts';
-import type { WatchedKeys } from '../session/watched-keys.ts';
 import type { Sites } from '../sites/sites.ts';
 import type { Store } from '../store/store.ts';
 import type { WritableKeyspace } from '../store/write/writable-keyspace.ts';
@@ -103,7 +103,7 @@ export type Verdict = Buffer | 'AGAIN' | 'REPUBLISH' | 'SKIPPED' | 'DOUBT';
 
 /** The sessions of clients (`server/sessions`). */
 export interface SessionService {
-  /** What a new session would cover (`session/stamp`). */
+  /** What a new session would cover (`connection/stamp`). */
   readonly coverage: number;
   /** The sessions that are open, those since the start, and the memory of all records. */
   readonly stats: { readonly open: number; readonly opened: number; readonly bytes: number };

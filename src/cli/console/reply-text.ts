@@ -1,5 +1,5 @@
 /** Formats a reply as `redis-cli` does on a terminal. Control characters in values never reach the output. */
-import { quote } from '../../session/monitor.ts';
+import { quote } from '../../connection/monitor.ts';
 import type { Value } from '../client/bounded-connection.ts';
 
 /** Matches the commands whose reply is a readable report, which is shown without quotes. */

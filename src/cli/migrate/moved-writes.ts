@@ -11,7 +11,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { hash52 } from '../../base/hash.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
-import { PROGRAM_WRITES } from '../../session/subscriptions.ts';
+import { PROGRAM_WRITES } from '../../connection/subscriptions.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import { infoFields } from '../client/node-options.ts';
 import { KeyNumbers } from '../copy/key-numbers.ts';

@@ -4,8 +4,8 @@
  */
 
 import { bytesOf } from '../../config/file-text.ts';
+import { quote } from '../../connection/monitor.ts';
 import { percent } from '../../ring/plan.ts';
-import { quote } from '../../session/monitor.ts';
 import { ToolConnection } from '../client/connection.ts';
 import {
   CONNECT_MS,

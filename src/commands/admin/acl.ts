@@ -2,10 +2,10 @@
 
 import { formatDouble } from '../../base/double.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
+import { BadRule, CATEGORIES, hasBlanks, type Selector } from '../../connection/acl-rules.ts';
+import type { User } from '../../connection/users.ts';
 import { Argv } from '../../resp/argv.ts';
 import { settingOfUser } from '../../services/metadata/setting-entries.ts';
-import { BadRule, CATEGORIES, hasBlanks, type Selector } from '../../session/acl-rules.ts';
-import type { User } from '../../session/users.ts';
 import { denialOf, explained } from '../core/acl-check.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';

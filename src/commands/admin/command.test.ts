@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CATEGORIES } from '../../session/acl-rules.ts';
+import { CATEGORIES } from '../../connection/acl-rules.ts';
 import { parseSyntax } from '../core/syntax.ts';
 import { CommandTable } from '../core/table.ts';
 import { COMMANDS } from '../index.ts';

@@ -4,8 +4,8 @@
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
+import { CATEGORIES } from '../../connection/acl-rules.ts';
 import { Argv } from '../../resp/argv.ts';
-import { CATEGORIES } from '../../session/acl-rules.ts';
 import { type CommandContext, type CommandSpec, type KeySpec, withDefaults } from '../core/command.ts';
 import { helpCommand } from '../core/help.ts';
 import { MODULES } from '../core/modules.ts';

@@ -7,9 +7,9 @@
 import { maxOf } from '../../base/lists.ts';
 import { REDIS_VERSION, VERSION } from '../../base/version.ts';
 import { bytesOf } from '../../config/file-text.ts';
+import { CHANNEL, PATTERN, SHARD } from '../../connection/subscriptions.ts';
 import type { Server } from '../../services/context.ts';
 import { whyNotReady } from '../../services/writability.ts';
-import { CHANNEL, PATTERN, SHARD } from '../../session/subscriptions.ts';
 import { clusterEnabled, clusterSize, knownNodes } from '../cluster/cluster.ts';
 import { sentinelInfo } from '../cluster/sentinel.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';

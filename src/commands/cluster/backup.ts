@@ -8,12 +8,12 @@
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { logsWithEntries } from '../../cluster/consensus/log-file.ts';
 import { bytesOf, textOf } from '../../config/file-text.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Backup } from '../../ports/engine.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
 import { markLoneBackup } from '../../services/metadata/lone-backup.ts';
-import type { Client } from '../../session/client.ts';
 import { integer } from '../core/args.ts';
 import { type CommandContext, family } from '../core/command.ts';
 

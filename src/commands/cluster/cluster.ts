@@ -11,6 +11,7 @@ import { formatAddress } from '../../base/address.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { BUS_PORT_OFFSET, HIGHEST_PORT } from '../../base/limits.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { traitsOf } from '../../connection/client-libraries.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { SLOTS } from '../../ring/slots.ts';
@@ -26,7 +27,6 @@ import {
   type SlotRange,
   slotRanges,
 } from '../../services/keyspace/slot-map.ts';
-import { traitsOf } from '../../session/client-libraries.ts';
 import { integerWithin } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';

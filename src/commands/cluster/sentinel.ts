@@ -7,8 +7,8 @@
  */
 
 import { ReplyError, RetryableError } from '../../base/errors.ts';
+import { traitsOf } from '../../connection/client-libraries.ts';
 import type { Endpoint } from '../../services/keyspace/endpoints.ts';
-import { traitsOf } from '../../session/client-libraries.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { pairs, replyValue } from '../core/reply-values.ts';

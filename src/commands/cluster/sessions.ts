@@ -1,8 +1,8 @@
 /** Implements the subcommands of `DYNAMO` by which a client goes on after it has lost its connection. */
 import { NOT_AN_INTEGER, RESERVED_CHANNEL, ReplyError } from '../../base/errors.ts';
+import { markOf } from '../../connection/stamp.ts';
+import { CHANNEL, PROGRAM_WRITES } from '../../connection/subscriptions.ts';
 import { Argv } from '../../resp/argv.ts';
-import { markOf } from '../../session/stamp.ts';
-import { CHANNEL, PROGRAM_WRITES } from '../../session/subscriptions.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { refusalOf, rightsOf } from '../core/permission.ts';

@@ -1,6 +1,6 @@
 /** Implements `CLIENT`, which shows and controls the server's connections. */
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { type Client, REPLY_OFF, REPLY_ON, REPLY_SKIP_NEXT } from '../../session/client.ts';
+import { type Client, REPLY_OFF, REPLY_ON, REPLY_SKIP_NEXT } from '../../connection/client.ts';
 import { integer, isFirstOf, timeoutArgument, wrongArguments } from '../core/args.ts';
 import { describeClient } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';

@@ -4,7 +4,7 @@
 
 import { DB_RANGE, REBUILDING, ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
 import { REDIS_VERSION } from '../../base/version.ts';
-import { REPLY_ON } from '../../session/client.ts';
+import { REPLY_ON } from '../../connection/client.ts';
 import { clusterEnabled } from '../cluster/cluster.ts';
 import { login } from '../core/acl-check.ts';
 import { integer32 } from '../core/args.ts';

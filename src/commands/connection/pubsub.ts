@@ -2,9 +2,9 @@
 
 import { RESERVED_CHANNEL } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
+import { CHANNEL, type Kind, MOVING, PATTERN, PROGRAM_WRITES, SHARD } from '../../connection/subscriptions.ts';
 import { awaitPeerBarrier } from '../../services/keyspace/peer-barrier.ts';
 import { clientRanges, hasOneMaster } from '../../services/keyspace/slot-map.ts';
-import { CHANNEL, type Kind, MOVING, PATTERN, PROGRAM_WRITES, SHARD } from '../../session/subscriptions.ts';
 import { informed, replyInformed } from '../core/barrier-replies.ts';
 import { type CommandContext, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';

@@ -1,11 +1,11 @@
 /** Checks a request against a user's ACL rules, and builds the error reply and the `ACL LOG` entry for a denial. */
 import { ReplyError } from '../../base/errors.ts';
+import type { Context, Reason } from '../../connection/acl-log.ts';
+import type { Selector } from '../../connection/acl-rules.ts';
+import type { Client } from '../../connection/client.ts';
+import { MOVING } from '../../connection/subscriptions.ts';
+import type { Rights } from '../../connection/users.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Context, Reason } from '../../session/acl-log.ts';
-import type { Selector } from '../../session/acl-rules.ts';
-import type { Client } from '../../session/client.ts';
-import { MOVING } from '../../session/subscriptions.ts';
-import type { Rights } from '../../session/users.ts';
 import { describeClient } from './client-line.ts';
 import type { Channels, CommandContext } from './command.ts';
 import { type Command, type CommandTable, type KeyNeeds, needsOf } from './table.ts';

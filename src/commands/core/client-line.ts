@@ -1,8 +1,9 @@
 /** Describes a client for `CLIENT LIST`, `CLIENT INFO` and `ACL LOG`. */
+
+import type { Client } from '../../connection/client.ts';
+import { HOLD } from '../../connection/connection-state.ts';
+import { CHANNEL, PATTERN, SHARD } from '../../connection/subscriptions.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
-import { HOLD } from '../../session/connection-state.ts';
-import { CHANNEL, PATTERN, SHARD } from '../../session/subscriptions.ts';
 import type { CommandContext } from './command.ts';
 
 export function flagsOf(client: Client): string {

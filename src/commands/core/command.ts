@@ -8,15 +8,15 @@
  */
 
 import type { ReplyError } from '../../base/errors.ts';
+import type { Client } from '../../connection/client.ts';
+import type { OutputGate } from '../../connection/output-gate.ts';
+import type { Kind } from '../../connection/subscriptions.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
 import type { MessageName } from '../../services/pubsub/repeats.ts';
-import type { Client } from '../../session/client.ts';
-import type { OutputGate } from '../../session/output-gate.ts';
-import type { Kind } from '../../session/subscriptions.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import type { ItemLookup } from '../../store/write/collections.ts';

@@ -2,9 +2,10 @@
  * Decides whether a user may run a command at this site. Every command passes this one list of checks, whether a client
  * sends it, `EXEC` runs it, a script calls it, or it has been blocked and is woken.
  */
+
+import type { Client } from '../../connection/client.ts';
+import type { Rights } from '../../connection/users.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
-import type { Rights } from '../../session/users.ts';
 import { denialOf, denied, deniedInScript, deniedSince, optionDenied, remember } from './acl-check.ts';
 import type { CommandContext } from './command.ts';
 import type { Command } from './table.ts';

@@ -6,7 +6,7 @@
  * A script that makes key names from the time would then need other keys in each run, and would never end. So a script
  * keeps its time once it has read the time and asked for more data in `MAX_TIMED_REQUESTS` runs.
  */
-import type { Client } from '../../session/client.ts';
+import type { Client } from '../../connection/client.ts';
 
 const MAX_TIMED_REQUESTS = 2;
 

@@ -3,9 +3,9 @@
  * for `COMMAND`.
  */
 
+import { CATEGORIES, READ, type RuledCommand, WRITE } from '../../connection/acl-rules.ts';
+import { CommandStat } from '../../connection/command-stat.ts';
 import type { Argv } from '../../resp/argv.ts';
-import { CATEGORIES, READ, type RuledCommand, WRITE } from '../../session/acl-rules.ts';
-import { CommandStat } from '../../session/command-stat.ts';
 import type { Channels, CommandSpec, Handler, KeyFlag, KeySpec } from './command.ts';
 import type { CommandNames } from './renamed-commands.ts';
 import type { SiteOwners } from './site-owners.ts';

@@ -3,16 +3,16 @@
  * synchronously, and reflect the earlier writes of the script or transaction but none of its later writes.
  *
  * If all keys are in this node's memory, they are read directly. Otherwise the script or transaction is undone, the key
- * names are fetched (`session/key-listing`), and it runs again. Each fetch covers a longer stretch of the keyspace than
+ * names are fetched (`connection/key-listing`), and it runs again. Each fetch covers a longer stretch of the keyspace than
  * the previous one, so a single SCAN step is cheap and a full scan needs only a few runs.
  */
 import { OwnError, ReplyError, TooLargeError, WAITS_TOO_OFTEN } from '../../base/errors.ts';
 import { MAX_SCRIPT_WAITS } from '../../base/limits.ts';
+import { isFound, KeyListing, matches, type Search, Stretch } from '../../connection/key-listing.ts';
 import { TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { POSITIONS, positionOf } from '../../ring/position.ts';
 import type { Server } from '../../services/context.ts';
 import { PAGE_KEYS, type Portion } from '../../services/keyspace/all-keys.ts';
-import { isFound, KeyListing, matches, type Search, Stretch } from '../../session/key-listing.ts';
 import type { ScanStep } from '../../store/scan.ts';
 import { type CommandContext, RunAgain } from '../core/command.ts';
 

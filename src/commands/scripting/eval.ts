@@ -11,9 +11,9 @@
 
 import { NOT_AN_INTEGER, ReplyError } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
+import { ANY_KEY, widerOf } from '../../connection/transaction.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { KnownScript } from '../../services/scripting/script-store.ts';
-import { ANY_KEY, widerOf } from '../../session/transaction.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { NO_LEAVES } from '../../store/keyspace/database.ts';
 import { type CommandContext, type CommandSpec, RunAgain } from '../core/command.ts';

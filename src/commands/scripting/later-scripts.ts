@@ -6,8 +6,8 @@
  * decided before the first run.
  */
 import { hash } from 'node:crypto';
+import type { Transaction } from '../../connection/transaction.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Transaction } from '../../session/transaction.ts';
 import type { CommandContext } from '../core/command.ts';
 import { BODY, scriptOf } from './script-body.ts';
 

@@ -2,7 +2,7 @@
  * What a queued command means for its transaction. These facts follow from the command's entry in the table, and are
  * worked out once for each command.
  */
-import type { Reach } from '../../session/transaction.ts';
+import type { Reach } from '../../connection/transaction.ts';
 import { usesLeaves } from '../collections/by-leaves.ts';
 import type { Command } from '../core/table.ts';
 import { reachOf } from './reach.ts';

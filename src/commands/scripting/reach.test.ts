@@ -2,7 +2,7 @@
 /** Tests the analysis that finds out from a script's source which keys the script can use. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ANY_KEY, NAMED_KEYS, type Reach, SIGNALS } from '../../session/transaction.ts';
+import { ANY_KEY, NAMED_KEYS, type Reach, SIGNALS } from '../../connection/transaction.ts';
 import { CommandTable } from '../core/table.ts';
 import { COMMANDS } from '../index.ts';
 import { reachOfSource } from './reach.ts';

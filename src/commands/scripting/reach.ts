@@ -7,9 +7,10 @@
  * analysis counts as using any key: an alias of `redis` or its functions, a change of `KEYS`, access to the table of
  * globals, or dynamically loaded code.
  */
+
+import { ANY_KEY, NAMED_KEYS, type Reach, SIGNALS, widerOf } from '../../connection/transaction.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { KnownScript } from '../../services/scripting/script-store.ts';
-import { ANY_KEY, NAMED_KEYS, type Reach, SIGNALS, widerOf } from '../../session/transaction.ts';
 import type { Command, CommandTable } from '../core/table.ts';
 
 /** A source of more than this many bytes is not analysed, and counts as using any key. */

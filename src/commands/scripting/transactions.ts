@@ -10,9 +10,9 @@
 
 import { errorFromText } from '../../base/error-codes.ts';
 import { READ_ONLY_DISK, ReplyError, writesTooMuch } from '../../base/errors.ts';
+import type { Client } from '../../connection/client.ts';
+import { ANY_KEY, Transaction, widerOf } from '../../connection/transaction.ts';
 import { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
-import { ANY_KEY, Transaction, widerOf } from '../../session/transaction.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { NO_LEAVES } from '../../store/keyspace/database.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';

@@ -1,12 +1,12 @@
 /** Implements the commands that create, change and drop search indexes and their aliases. */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { WRITE } from '../../connection/acl-rules.ts';
 import { Arguments, notBuilt } from '../../search/core/arguments.ts';
 import { bytesOfSchema, checkLanguage, type Definition, parseSchema } from '../../search/index/schema.ts';
 import type { Server } from '../../services/context.ts';
 import { bytesOfEntry, indexId, nameOfId } from '../../services/metadata/index-definitions.ts';
 import { subjectOf } from '../../services/metadata/repeated-changes.ts';
-import { WRITE } from '../../session/acl-rules.ts';
 import { informed, replyInformed } from '../core/barrier-replies.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';

@@ -1,6 +1,7 @@
 /** Implements the commands that read a search index. */
 
 import { longReply, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { READ } from '../../connection/acl-rules.ts';
 import { readCursorOptions } from '../../search/aggregation/plan.ts';
 import { Arguments, shown } from '../../search/core/arguments.ts';
 import { withDefaults } from '../../search/query/options.ts';
@@ -8,7 +9,6 @@ import type { Server } from '../../services/context.ts';
 import { FRAME_BYTES } from '../../services/search/answers.ts';
 import type { Cursor } from '../../services/search/cursors.ts';
 import { noSuchIndex } from '../../services/search/searches.ts';
-import { READ } from '../../session/acl-rules.ts';
 import type { CommandContext } from '../core/command.ts';
 import { type Reply, setOf } from '../core/reply-values.ts';
 import { accessOf, argumentsOf, UNKNOWN_INDEX, withIndex } from './context.ts';

@@ -2,8 +2,9 @@
  * Closes the clients whose buffers exceed `client-output-buffer-limit` or `maxmemory-clients`. The same pass over all
  * clients takes the figures about them that `INFO` shows, so that `INFO` needs no such pass of its own.
  */
+
+import { isTooSlow } from '../../connection/output-limit.ts';
 import type { ClientCensus, Server } from '../../services/context.ts';
-import { isTooSlow } from '../../session/output-limit.ts';
 
 /** A client counts as active for this many ms after it has sent or received data. */
 const ACTIVE_MS = 512;

@@ -1,15 +1,15 @@
 /**
  * Accepts client connections, and ends them. Every end passes `Connections.end`, which finds out what the connection
- * waits for, and does what the table in `session/connection-ends` says. `input-flow.ts` reads and runs the input.
+ * waits for, and does what the table in `connection/connection-ends` says. `input-flow.ts` reads and runs the input.
  */
 
 import { MAX_STRING_BYTES } from '../../base/limits.ts';
 import { trimSpareBuffers } from '../../base/spare-buffers.ts';
+import { Client } from '../../connection/client.ts';
+import { actionOf, type End, type Wait } from '../../connection/connection-ends.ts';
+import { HOLD, STOPPED } from '../../connection/connection-state.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { Server } from '../../services/context.ts';
-import { Client } from '../../session/client.ts';
-import { actionOf, type End, type Wait } from '../../session/connection-ends.ts';
-import { HOLD, STOPPED } from '../../session/connection-state.ts';
 import type { Dispatch } from '../execution/dispatch.ts';
 import type { Output } from '../execution/output.ts';
 import type { ClusterRouting } from '../routing/cluster-routing.ts';

@@ -10,11 +10,11 @@
  * reply has run or ever will. The client then sends those commands again, so in any doubt the goodbye is left out.
  */
 
+import { type Client, REPLY_ON } from '../../connection/client.ts';
+import { traitsOf } from '../../connection/client-libraries.ts';
+import { HOLD, STOPPED } from '../../connection/connection-state.ts';
 import { NOBODY } from '../../ports/transport.ts';
 import type { Server } from '../../services/context.ts';
-import { type Client, REPLY_ON } from '../../session/client.ts';
-import { traitsOf } from '../../session/client-libraries.ts';
-import { HOLD, STOPPED } from '../../session/connection-state.ts';
 import type { Output } from '../execution/output.ts';
 import type { Connections } from './connections.ts';
 

@@ -3,7 +3,7 @@
 import { MAX_COMMAND_BYTES } from '../../base/limits.ts';
 import { recycleBuffer, takeBuffer } from '../../base/spare-buffers.ts';
 import { tunable } from '../../base/tunable.ts';
-import type { ClientInput } from '../../session/client.ts';
+import type { ClientInput } from '../../connection/client.ts';
 
 const MIN_INPUT_BYTES = tunable('input-buffer-least-bytes', 4096, 8);
 /**

@@ -1,6 +1,6 @@
 /**
  * Parses the clients' input into commands and runs them, and holds the input that can't run yet. The reasons for a hold
- * are in `session/connection-state`.
+ * are in `connection/connection-state`.
  *
  * Input is parsed in place in the socket's read buffer, and is copied only if a command is incomplete or must wait.
  * Backpressure works by not reading from sockets. Reading stops for all clients when the disk falls behind, and for
@@ -15,12 +15,12 @@
 import { MAX_COMMAND_BYTES, OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
 import { recycleBuffer } from '../../base/spare-buffers.ts';
 import { describeClient } from '../../commands/core/client-line.ts';
+import type { Client } from '../../connection/client.ts';
+import type { End } from '../../connection/connection-ends.ts';
+import { HOLD, STOPPED } from '../../connection/connection-state.ts';
 import { Argv, EMPTY } from '../../resp/argv.ts';
 import { BUS, INCOMPLETE, INVALID } from '../../resp/parser.ts';
 import type { Server } from '../../services/context.ts';
-import type { Client } from '../../session/client.ts';
-import type { End } from '../../session/connection-ends.ts';
-import { HOLD, STOPPED } from '../../session/connection-state.ts';
 import { weightOf } from '../execution/backpressure.ts';
 import type { Dispatch } from '../execution/dispatch.ts';
 import { endLoans } from '../execution/lent-buffers.ts';

@@ -2,7 +2,7 @@
 /** Tests how many large commands a node receives at one time, and that a slow sender does not keep the others out. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Client } from '../../session/client.ts';
+import type { Client } from '../../connection/client.ts';
 import { LargeCommands } from './large-commands.ts';
 
 const MB = 1024 * 1024;

@@ -3,7 +3,7 @@
  * each send one large command would fill its memory before any command is complete. The excess stays in the sockets.
  */
 import { transferMs } from '../../cluster/bus/fragments.ts';
-import type { Client } from '../../session/client.ts';
+import type { Client } from '../../connection/client.ts';
 
 /** A command is large if it has more than this many bytes. */
 const LARGE_BYTES = 256 * 1024;

@@ -2,10 +2,10 @@
 
 import { FRAME_HEADER_BYTES, writeFrame } from '../../cluster/bus/frames.ts';
 import { CLOSE_CODES, KIND_CLOSE } from '../../cluster/bus/handshake.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Connection } from '../../ports/transport.ts';
 import { HTTP } from '../../resp/parser.ts';
 import type { Server } from '../../services/context.ts';
-import type { Client } from '../../session/client.ts';
 
 const DENIED =
   '-DENIED Gramme is running in protected mode because protected mode is enabled and no password is set for the default user. ' +

@@ -10,11 +10,11 @@
  * been empty has not met the freeze. It is served as usual too, and does not prolong the wait.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Client } from '../../connection/client.ts';
+import { HOLD } from '../../connection/connection-state.ts';
 import { Argv } from '../../resp/argv.ts';
 import { RequestParser } from '../../resp/parser.ts';
 import type { Server } from '../../services/context.ts';
-import type { Client } from '../../session/client.ts';
-import { HOLD } from '../../session/connection-state.ts';
 
 /**
  * Each pause lets the event loop poll the sockets, and a poll may accept only one connection. The listener's queue

@@ -8,8 +8,8 @@
 import type { QuorumBatch } from '../../cluster/quorum/quorum-batch.ts';
 import { isTaken, untakenTest } from '../../cluster/quorum/write-quorum.ts';
 import type { FanOut } from '../../cluster/replication/fan-out.ts';
+import type { ReplyPlaceholder } from '../../connection/client.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { ReplyPlaceholder } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { erase } from '../../store/write/erase.ts';

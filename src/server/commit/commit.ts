@@ -18,9 +18,9 @@ import { emptyReplicaSet, type QuorumBatch, type ReplicaSet } from '../../cluste
 import type { SentOperation } from '../../cluster/replication/fan-out.ts';
 import { BEGUN, type RequestName, replyBytes, UNSURE } from '../../cluster/replication/reply-cache.ts';
 import type { Command } from '../../commands/core/table.ts';
+import type { Client, ReplyPlaceholder } from '../../connection/client.ts';
+import { recordedStamp, type Stamp } from '../../connection/stamp.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client, ReplyPlaceholder } from '../../session/client.ts';
-import { recordedStamp, type Stamp } from '../../session/stamp.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isForwarded, isInternal, isRerun } from '../execution/internal-client.ts';

@@ -9,7 +9,7 @@
  */
 
 import { nameOf } from '../../cluster/leases/lock-table.ts';
-import type { Client } from '../../session/client.ts';
+import type { Client } from '../../connection/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import type { Retracted } from './command-undo.ts';

@@ -6,7 +6,7 @@
  * committed (`confirm`) or when another reply takes its place (`replace`).
  */
 import { errorFromText } from '../../base/error-codes.ts';
-import type { ReplyPlaceholder } from '../../session/client.ts';
+import type { ReplyPlaceholder } from '../../connection/client.ts';
 import type { InternalClients } from '../execution/internal-client.ts';
 import type { Output } from '../execution/output.ts';
 import type { Reply } from '../execution/suspension.ts';

@@ -9,7 +9,7 @@
 import { nameOf } from '../../cluster/leases/lock-table.ts';
 import type { QuorumBatch } from '../../cluster/quorum/quorum-batch.ts';
 import type { Replicator } from '../../cluster/replication/replicator.ts';
-import type { Client, ReplyPlaceholder } from '../../session/client.ts';
+import type { Client, ReplyPlaceholder } from '../../connection/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import { connectionOf } from './dependents.ts';

@@ -27,9 +27,9 @@ import type { QuorumBatch, ReplicaSet } from '../../cluster/quorum/quorum-batch.
 import type { SentOperation } from '../../cluster/replication/fan-out.ts';
 import { FINAL, type ReplyCache } from '../../cluster/replication/reply-cache.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
+import type { Client, Progress } from '../../connection/client.ts';
+import type { Stamp } from '../../connection/stamp.ts';
 import { Argv } from '../../resp/argv.ts';
-import type { Client, Progress } from '../../session/client.ts';
-import type { Stamp } from '../../session/stamp.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import type { Store } from '../../store/store.ts';

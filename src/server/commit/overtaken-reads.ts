@@ -9,7 +9,7 @@
 import { hash32 } from '../../base/hash.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Routes } from '../../cluster/replication/routes.ts';
-import type { Stamp } from '../../session/stamp.ts';
+import type { Stamp } from '../../connection/stamp.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import type { Runner } from '../execution/runner.ts';

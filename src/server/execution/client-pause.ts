@@ -7,8 +7,8 @@
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { mayWrite } from '../../commands/scripting/transactions.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
 import { type InternalClient, isForwarded, isInternal } from './internal-client.ts';
 import type { Runner, Ticket } from './runner.ts';
 

@@ -11,11 +11,11 @@ import { bytesOnWire } from '../../commands/core/client-line.ts';
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { BODY, execAsSent, partsOf } from '../../commands/scripting/transactions.ts';
+import type { Client, ReplyPlaceholder } from '../../connection/client.ts';
+import type { CommandStat } from '../../connection/command-stat.ts';
+import { formatMonitorLine } from '../../connection/monitor.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { SlowCall } from '../../services/stats/stats.ts';
-import type { Client, ReplyPlaceholder } from '../../session/client.ts';
-import type { CommandStat } from '../../session/command-stat.ts';
-import { formatMonitorLine } from '../../session/monitor.ts';
 import { isInternal } from './internal-client.ts';
 import type { Output } from './output.ts';
 

@@ -2,9 +2,9 @@
 import { LimitError, ReplyError } from '../../base/errors.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { abandonTransaction, BODY } from '../../commands/scripting/transactions.ts';
+import type { Client } from '../../connection/client.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
-import type { Client } from '../../session/client.ts';
 
 /** A refused script is logged at most once in this many ms, because a worker may send it for every job. */
 const LIMIT_LOG_MS = 10_000;

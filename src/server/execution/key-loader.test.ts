@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { CommandTable } from '../../commands/core/table.ts';
 import { COMMANDS } from '../../commands/index.ts';
+import { WaitingCommand } from '../../connection/waiting-command.ts';
 import { Argv } from '../../resp/argv.ts';
 import { NO_GROUPS } from '../../ring/key-groups.ts';
-import { WaitingCommand } from '../../session/waiting-command.ts';
 import { longTest, test } from '../../sim/effort.ts';
 import { GroupScene } from '../../sim/scenes/group-scene.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';

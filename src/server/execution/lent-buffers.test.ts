@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { takeBuffer } from '../../base/spare-buffers.ts';
-import type { Client } from '../../session/client.ts';
+import type { Client } from '../../connection/client.ts';
 import { endLoans, lend } from './lent-buffers.ts';
 
 /** No other code asks the pool for this size. */

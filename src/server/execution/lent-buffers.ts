@@ -3,7 +3,7 @@
  * at once, so its node would otherwise leave a buffer to the garbage collector in nearly every tick.
  */
 import { recycleBuffer } from '../../base/spare-buffers.ts';
-import type { Client } from '../../session/client.ts';
+import type { Client } from '../../connection/client.ts';
 
 /** A client has at most this many loans. The buffer of a further one is left to the garbage collector. */
 const MAX_LOANS = 16;

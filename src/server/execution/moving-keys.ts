@@ -9,10 +9,10 @@ import { KEYS_MOVING } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { isFlush } from '../../commands/scripting/rehearsal.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
-import type { Client } from '../../session/client.ts';
 import { isForwarded, isInternal, isRerun } from './internal-client.ts';
 import type { CommandRouting, Outcome, Runner, Ticket } from './runner.ts';
 

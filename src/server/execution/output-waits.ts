@@ -3,8 +3,9 @@
  * its replies are unsent. But many commands can also continue at one moment without any input: blocked commands that
  * one write wakes, commands that have waited for the same key, and commands that other nodes have forwarded.
  */
+
+import type { Client } from '../../connection/client.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
 import { isRerun } from './internal-client.ts';
 import type { Runner, Ticket } from './runner.ts';
 

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { QuorumBatch } from '../../cluster/quorum/quorum-batch.ts';
+import { Client } from '../../connection/client.ts';
 import type { Connection } from '../../ports/transport.ts';
 import { Delays } from '../../services/stats/delays.ts';
 import { Sla } from '../../services/stats/sla.ts';
-import { Client } from '../../session/client.ts';
 import { IDLE_LISTENER, Output } from './output.ts';
 
 const zero = () => 0;

@@ -8,11 +8,11 @@
  */
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
+import type { Client } from '../../connection/client.ts';
+import type { Kind } from '../../connection/subscriptions.ts';
 import type { Server } from '../../services/context.ts';
 import { BEGIN, END, type Mark, NO_CONNECTION } from '../../services/pubsub/pubsub.ts';
 import type { MessageName } from '../../services/pubsub/repeats.ts';
-import type { Client } from '../../session/client.ts';
-import type { Kind } from '../../session/subscriptions.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isInternal } from './internal-client.ts';
 

@@ -9,8 +9,8 @@
 
 import { copyBytes, workBuffer } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
-import { type Client, ReplyPlaceholder } from '../../session/client.ts';
-import { OutputGate } from '../../session/output-gate.ts';
+import { type Client, ReplyPlaceholder } from '../../connection/client.ts';
+import { OutputGate } from '../../connection/output-gate.ts';
 import { isInternal } from './internal-client.ts';
 
 /** Queued replies are joined into writes of this many bytes. A longer one is not copied, as clients may share it. */

@@ -3,18 +3,18 @@
  * asynchronous work. A suspended client's further input is buffered, so its commands keep their order.
  *
  * A wait has a reason and a ticket. Whoever holds the ticket uses it once, to retry the command or to fail it. From its
- * first wait the command has a record (`session/waiting-command`), and however the command ends, it passes `end`.
+ * first wait the command has a record (`connection/waiting-command`), and however the command ends, it passes `end`.
  */
 
 import { assert } from '../../base/assert.ts';
 import { ReplyError, UNREADABLE } from '../../base/errors.ts';
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
+import type { Client } from '../../connection/client.ts';
+import { timesWaited, type WaitReason } from '../../connection/wait-reasons.ts';
+import { WaitingCommand } from '../../connection/waiting-command.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Client } from '../../session/client.ts';
-import { timesWaited, type WaitReason } from '../../session/wait-reasons.ts';
-import { WaitingCommand } from '../../session/waiting-command.ts';
 import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
 import { isInternal } from './internal-client.ts';

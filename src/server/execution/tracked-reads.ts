@@ -6,8 +6,8 @@
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { BODY, partsOf } from '../../commands/scripting/transactions.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
 
 export class TrackedReads {
   private readonly context: CommandContext;

@@ -5,9 +5,10 @@
  * A client can't know how long a notice has been under way. So it answers each with an empty line, and the next notice
  * says for how many ms the command has waited since that answer. The first one counts from the command itself.
  */
+
+import type { Client } from '../../connection/client.ts';
+import { EVERYTHING } from '../../connection/stamp.ts';
 import { push } from '../../services/pubsub/message-forms.ts';
-import type { Client } from '../../session/client.ts';
-import { EVERYTHING } from '../../session/stamp.ts';
 
 /** The time between two notices, in ms. */
 export const NOTICE_MS = 2000;

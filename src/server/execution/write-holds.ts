@@ -8,9 +8,9 @@
  * leases (`server/routing/multi-key-leases`).
  */
 import type { Command } from '../../commands/core/table.ts';
+import type { Client, Progress } from '../../connection/client.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client, Progress } from '../../session/client.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { Runner, Ticket } from './runner.ts';
 

@@ -13,9 +13,9 @@
  */
 import { EVICT_OVERSHOOT } from '../../base/limits.ts';
 import type { Command } from '../../commands/core/table.ts';
+import type { Client } from '../../connection/client.ts';
+import type { WaitingCommand } from '../../connection/waiting-command.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
-import type { WaitingCommand } from '../../session/waiting-command.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isRerun } from './internal-client.ts';
 import type { Runner, Ticket } from './runner.ts';

@@ -3,11 +3,11 @@
  * `master-election`. This file carries them out in the right order.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Server } from '../../services/context.ts';
 import { PreferredNode } from '../../services/failover/preferred-node.ts';
 import type { Referral } from '../../services/failover/referral.ts';
 import { successorOf } from '../../services/failover/standing.ts';
-import type { Client } from '../../session/client.ts';
 import type { Drain } from '../clients/drain.ts';
 import { MasterElection } from './master-election.ts';
 import { MultiplexerRoles } from './multiplexer-roles.ts';

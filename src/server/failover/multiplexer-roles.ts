@@ -10,6 +10,8 @@
  */
 
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Client } from '../../connection/client.ts';
+import { traitsOf } from '../../connection/client-libraries.ts';
 import type { Election, Roles, Server } from '../../services/context.ts';
 import {
   hasOwnSubscriptions,
@@ -18,8 +20,6 @@ import {
   usesMastersInTurn,
 } from '../../services/failover/stackexchange.ts';
 import { mayBeOutvoted } from '../../services/failover/standing.ts';
-import type { Client } from '../../session/client.ts';
-import { traitsOf } from '../../session/client-libraries.ts';
 import type { Drain } from '../clients/drain.ts';
 import { COMPARE_MS, hostOf, type Multiplexer, SentinelMultiplexers } from './sentinel-multiplexers.ts';
 

@@ -11,9 +11,9 @@
  */
 
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Server } from '../../services/context.ts';
 import { reachesMajority } from '../../services/failover/standing.ts';
-import type { Client } from '../../session/client.ts';
 import type { Drain } from '../clients/drain.ts';
 
 /**

@@ -13,8 +13,8 @@ import { ByteReader, ByteWriter, readList, writeList } from '../../base/bytes.ts
 import { sumOf } from '../../base/lists.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
 import { UNSURE } from '../../cluster/replication/reply-cache.ts';
+import { CHANNEL } from '../../connection/subscriptions.ts';
 import { readMessage, writeMessage } from '../../services/pubsub/message-forms.ts';
-import { CHANNEL } from '../../session/subscriptions.ts';
 
 /** No RESP reply begins with one of these bytes. `SPREAD` in `cluster/replication/reply-cache` is a third. */
 const [WITH_MESSAGES, WITH_READS] = [0, 1];

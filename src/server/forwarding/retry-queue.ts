@@ -13,7 +13,7 @@ import { OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
 import { pushAt } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Readiness } from '../../cluster/readiness/readiness.ts';
-import type { Client } from '../../session/client.ts';
+import type { Client } from '../../connection/client.ts';
 
 interface Command {
   /** A sequence number that gives the order in which the clients sent the commands. */

@@ -5,8 +5,8 @@
 
 import { FORWARD_TO_GROUP } from '../../cluster/bus/messages.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Routing } from '../../services/context.ts';
-import type { Client } from '../../session/client.ts';
 import { CommandUndo } from '../commit/command-undo.ts';
 import { Commit } from '../commit/commit.ts';
 import { CurrentCommand } from '../commit/current-command.ts';

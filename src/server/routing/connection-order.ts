@@ -35,10 +35,10 @@ import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { QuorumBatch } from '../../cluster/quorum/quorum-batch.ts';
 import type { Command } from '../../commands/core/table.ts';
+import { type Client, SEVERAL } from '../../connection/client.ts';
+import { ANY_KEY, SIGNALS } from '../../connection/transaction.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { hasLead } from '../../services/failover/preferred-node.ts';
-import { type Client, SEVERAL } from '../../session/client.ts';
-import { ANY_KEY, SIGNALS } from '../../session/transaction.ts';
 import type { Runner, Ticket } from '../execution/runner.ts';
 
 type RunnerView = Pick<Runner, 'keys' | 'clock' | 'table' | 'suspend' | 'retry'>;

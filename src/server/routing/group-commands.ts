@@ -27,10 +27,10 @@ import { bytesOfReceipts, type CommandId, type Published, type Receipt } from '.
 import { MAX_RECEIPT_BYTES, type Request } from '../../cluster/consensus/requests.ts';
 import { READ, type ReplyCache, replyBytes, SMALL_REPLY_BYTES } from '../../cluster/replication/reply-cache.ts';
 import type { Command } from '../../commands/core/table.ts';
+import type { Client } from '../../connection/client.ts';
+import { recordedStamp, type Stamp } from '../../connection/stamp.ts';
+import type { Kind } from '../../connection/subscriptions.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
-import { recordedStamp, type Stamp } from '../../session/stamp.ts';
-import type { Kind } from '../../session/subscriptions.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isInternal, isPinned, OUTCOME_UNKNOWN } from '../execution/internal-client.ts';

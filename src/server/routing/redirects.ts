@@ -11,13 +11,13 @@
  * back and forth.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { MAX_PARTITIONS } from '../../ring/layout.ts';
 import { slotOf } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
 import { preferredHost } from '../../services/keyspace/endpoints.ts';
 import { isMasterOf, masterBeyondCut } from '../../services/keyspace/slot-map.ts';
-import type { Client } from '../../session/client.ts';
 
 export class Redirects {
   isOn = false;

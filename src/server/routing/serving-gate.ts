@@ -14,8 +14,8 @@ import {
   WAITING_TO_JOIN,
 } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
 import { isForwarded } from '../execution/internal-client.ts';
 import type { Outcome, Runner, Ticket } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';

@@ -2,7 +2,7 @@
  * Implements WAIT and WAITAOF in a cluster, by counting the home replicas (a key's N regular replicas) that have a
  * connection's writes. This file has both the requesting and the responding side.
  *
- * A write records only its partition and the node that ran it, its *holder* (`session/written-partitions`). WAIT asks
+ * A write records only its partition and the node that ran it, its *holder* (`connection/written-partitions`). WAIT asks
  * each holder to *vouch* for each home replica. To do so, the holder compares the Merkle trees of these partitions with
  * the replica, and sends it the keys of the buckets that differ. The replica then has everything that the holder had.
  * So the result does not rely on acknowledgements or hints, which a crash can lose. The cost is two round trips, and a
@@ -22,9 +22,9 @@ import { tunable } from '../../base/tunable.ts';
 import { ASK_COPIES } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { CALL_MS } from '../../cluster/repair/deps.ts';
+import type { Client } from '../../connection/client.ts';
+import { WrittenPartitions } from '../../connection/written-partitions.ts';
 import { TREE_BUCKETS } from '../../merkle/tree.ts';
-import type { Client } from '../../session/client.ts';
-import { WrittenPartitions } from '../../session/written-partitions.ts';
 import type { Runner } from '../execution/runner.ts';
 
 type RunnerView = Pick<Runner, 'server' | 'keys' | 'store' | 'clock' | 'timers' | 'blocking'>;

@@ -19,9 +19,9 @@ import {
   UNSURE,
 } from '../../cluster/replication/reply-cache.ts';
 import type { Command } from '../../commands/core/table.ts';
+import type { Client } from '../../connection/client.ts';
+import { ALL_KEYS, EVERYTHING, NO_KEYS, recordedStamp, Session, type Stamp } from '../../connection/stamp.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
-import { ALL_KEYS, EVERYTHING, NO_KEYS, recordedStamp, Session, type Stamp } from '../../session/stamp.ts';
 import type { Outcome, Runner, SessionGate, Standing, Ticket } from '../execution/runner.ts';
 import { Notes } from './notes.ts';
 import type { Placement } from './placement.ts';

@@ -5,10 +5,10 @@
  */
 import { denialOf } from '../../commands/core/acl-check.ts';
 import { rightsOf } from '../../commands/core/permission.ts';
+import type { Client } from '../../connection/client.ts';
+import { markOf } from '../../connection/stamp.ts';
+import { CHANNEL, PROGRAM_WRITES } from '../../connection/subscriptions.ts';
 import type { Verdict } from '../../services/context.ts';
-import type { Client } from '../../session/client.ts';
-import { markOf } from '../../session/stamp.ts';
-import { CHANNEL, PROGRAM_WRITES } from '../../session/subscriptions.ts';
 import type { Runner } from '../execution/runner.ts';
 import { decodeBackupReply } from '../forwarding/backup-reply.ts';
 import { parse, unitsOf } from './units.ts';

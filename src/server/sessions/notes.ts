@@ -7,7 +7,7 @@
 import { TELL_BEGUN } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { BEGUN, UNSURE } from '../../cluster/replication/reply-cache.ts';
-import type { Stamp } from '../../session/stamp.ts';
+import type { Stamp } from '../../connection/stamp.ts';
 
 const TELL_MS = 1000;
 

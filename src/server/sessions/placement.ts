@@ -4,7 +4,7 @@
  */
 import { hash32 } from '../../base/hash.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { ALL_KEYS, EVERYTHING, GROUP_KEYS, NO_KEYS } from '../../session/stamp.ts';
+import { ALL_KEYS, EVERYTHING, GROUP_KEYS, NO_KEYS } from '../../connection/stamp.ts';
 import type { Runner } from '../execution/runner.ts';
 
 type RunnerView = Pick<Runner, 'server' | 'keys' | 'clock'>;

@@ -10,8 +10,8 @@ import { breaks } from '../../base/planted-bugs.ts';
 import { ASK_RENEWAL } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { MIN_SESSION_FENCE_MS } from '../../cluster/replication/fences.ts';
+import type { Session } from '../../connection/stamp.ts';
 import { mayBeOutvoted, reachesMajority } from '../../services/failover/standing.ts';
-import type { Session } from '../../session/stamp.ts';
 import type { Runner, Standing } from '../execution/runner.ts';
 import type { Placement } from './placement.ts';
 

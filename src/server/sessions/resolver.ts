@@ -1,9 +1,9 @@
 /** Implements `DYNAMO RESOLVE`: fences a session on the members, and collects their reports for `verdicts.ts`. */
 import { RetryableError } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { EVERYTHING, markOf } from '../../connection/stamp.ts';
 import type { Verdict } from '../../services/context.ts';
 import { KEEP_MS } from '../../services/pubsub/kept-messages.ts';
-import { EVERYTHING, markOf } from '../../session/stamp.ts';
 import type { Runner } from '../execution/runner.ts';
 import type { Completion } from '../forwarding/completion.ts';
 import { FENCE_MS } from '../forwarding/member-calls.ts';

@@ -2,7 +2,7 @@
 import { timingSafeEqual } from 'node:crypto';
 import { ReplyError } from '../../base/errors.ts';
 import type { TokenMint } from '../../causality/token.ts';
-import { GROUP_KEYS } from '../../session/stamp.ts';
+import { GROUP_KEYS } from '../../connection/stamp.ts';
 
 const BAD_TOKEN = new ReplyError('NOSESSION the token is damaged, or belongs to another user or cluster');
 

@@ -18,8 +18,8 @@ import {
   TAKEN,
 } from '../../cluster/replication/reply-cache.ts';
 import { splitDeadline } from '../../commands/collections/undelivered-pops.ts';
+import { ALL_KEYS, EVERYTHING, markOf } from '../../connection/stamp.ts';
 import type { Verdict } from '../../services/context.ts';
-import { ALL_KEYS, EVERYTHING, markOf } from '../../session/stamp.ts';
 import { splitReads } from '../forwarding/backup-reply.ts';
 import type { Unit } from './units.ts';
 import type { Report } from './witness.ts';

@@ -7,8 +7,8 @@
  */
 import * as errors from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import type { ReplyPlaceholder } from '../../session/client.ts';
-import type { Session, Stamp } from '../../session/stamp.ts';
+import type { ReplyPlaceholder } from '../../connection/client.ts';
+import type { Session, Stamp } from '../../connection/stamp.ts';
 import type { Runner } from '../execution/runner.ts';
 import { HOLD_MS, type Renewal } from './renewal.ts';
 

@@ -8,8 +8,8 @@
  */
 
 import type { Config } from '../../config/config.ts';
-import type { Client } from '../../session/client.ts';
-import { traitsOf } from '../../session/client-libraries.ts';
+import type { Client } from '../../connection/client.ts';
+import { traitsOf } from '../../connection/client-libraries.ts';
 
 const ID_BYTES = 16;
 /** The start of the command that ends each handshake. Its argument is the random id of the multiplexer. */

@@ -28,10 +28,10 @@ import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from
 import type { Cluster } from '../../cluster/cluster.ts';
 import { lacksHomes } from '../../cluster/replication/routes.ts';
 import type { Config } from '../../config/config.ts';
+import type { Client } from '../../connection/client.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
-import type { Client } from '../../session/client.ts';
 import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
 import { randomKey, type ScanStep, type Sought, type TypedStep } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';

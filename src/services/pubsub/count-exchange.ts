@@ -9,9 +9,9 @@ import { type ByteReader, type ByteWriter, writeList } from '../../base/bytes.ts
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_SUBSCRIBERS } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { OutputGate } from '../../connection/output-gate.ts';
+import { KINDS, type Kind } from '../../connection/subscriptions.ts';
 import type { Timers } from '../../ports/clock.ts';
-import { OutputGate } from '../../session/output-gate.ts';
-import { KINDS, type Kind } from '../../session/subscriptions.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import type { RemoteSubscribers } from './remote-subscribers.ts';
 

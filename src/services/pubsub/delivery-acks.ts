@@ -14,7 +14,7 @@ import type { Link } from '../../cluster/bus/link.ts';
 import { ASK_DELIVERED, DELIVERED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { MessageHandlers } from '../../cluster/events/message-handlers.ts';
-import { OutputGate } from '../../session/output-gate.ts';
+import { OutputGate } from '../../connection/output-gate.ts';
 import { type MessageOrder, publisherName, THIS_NODE } from './message-order.ts';
 import type { MessageRelay } from './message-relay.ts';
 

@@ -22,8 +22,8 @@ import { CHANGED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_FOLLOWING } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Client } from '../../connection/client.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
-import type { Client } from '../../session/client.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 
 /** The part of `Tracking` that learns of other nodes' writes. */

@@ -3,7 +3,7 @@
  * lookup for each length that a prefix has, so a write does not get slower with prefixes that it does not match.
  */
 import { NameTally } from '../../base/name-tally.ts';
-import type { Client } from '../../session/client.ts';
+import type { Client } from '../../connection/client.ts';
 
 /** The memory that a client's prefix takes beside its text, in bytes. */
 const PREFIX_BYTES = 300;

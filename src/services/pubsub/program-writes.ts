@@ -7,10 +7,10 @@
  */
 
 import { hash52 } from '../../base/hash.ts';
+import type { Client } from '../../connection/client.ts';
+import type { Kind } from '../../connection/subscriptions.ts';
+import { PROGRAM_WRITES, SHARD } from '../../connection/subscriptions.ts';
 import type { Timers } from '../../ports/clock.ts';
-import type { Client } from '../../session/client.ts';
-import type { Kind } from '../../session/subscriptions.ts';
-import { PROGRAM_WRITES, SHARD } from '../../session/subscriptions.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 
 /** The part of `Channels` through which the writes are reported. */

@@ -27,12 +27,11 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
 import type { Config } from '../../config/config.ts';
-import type { Log } from '../../ports/log.ts';
-import type { Client } from '../../session/client.ts';
-import type { ConnectionMemory } from '../../session/connection-memory.ts';
-import type { OutputGate } from '../../session/output-gate.ts';
-import { isTooSlow } from '../../session/output-limit.ts';
-import { EVERYTHING, type Stamp } from '../../session/stamp.ts';
+import type { Client } from '../../connection/client.ts';
+import type { ConnectionMemory } from '../../connection/connection-memory.ts';
+import type { OutputGate } from '../../connection/output-gate.ts';
+import { isTooSlow } from '../../connection/output-limit.ts';
+import { EVERYTHING, type Stamp } from '../../connection/stamp.ts';
 import {
   CHANNEL,
   KINDS,
@@ -41,7 +40,8 @@ import {
   PROGRAM_WRITES,
   SHARD,
   Subscriptions,
-} from '../../session/subscriptions.ts';
+} from '../../connection/subscriptions.ts';
+import type { Log } from '../../ports/log.ts';
 import { WINDOW_BYTES } from '../../sites/feed-sender.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { Announcer } from './announcer.ts';

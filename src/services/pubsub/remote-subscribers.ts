@@ -4,8 +4,8 @@
  */
 import { NameTally } from '../../base/name-tally.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import type { ConnectionMemory } from '../../session/connection-memory.ts';
-import { KINDS, type Kind } from '../../session/subscriptions.ts';
+import type { ConnectionMemory } from '../../connection/connection-memory.ts';
+import { KINDS, type Kind } from '../../connection/subscriptions.ts';
 
 /** The memory for a name that another node has reported, beside its text, in bytes. */
 const NAME_BYTES = 130;

@@ -7,7 +7,7 @@
  */
 import { ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
-import type { Client } from '../../session/client.ts';
+import type { Client } from '../../connection/client.ts';
 import { BatchReader, type Relayed } from './batch-reader.ts';
 import { type Batch, KEEP_MS, type KeptMessages } from './kept-messages.ts';
 import { push, shortId } from './message-forms.ts';

@@ -2,7 +2,7 @@
  * Holds a publisher's reply until a second node has its messages, so that they outlive this node. The wait is limited, and
  * after it has run out, no reply waits until a peer has taken a message again.
  */
-import { OutputGate } from '../../session/output-gate.ts';
+import { OutputGate } from '../../connection/output-gate.ts';
 
 /** A session waits for this many ms. If this node is cut off, its client leaves meanwhile, and publishes elsewhere. */
 export const SESSION_COPY_MS = 3000;

@@ -16,10 +16,10 @@ import { outOfMemory } from '../../base/errors.ts';
 import { pushAt } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Config } from '../../config/config.ts';
+import type { Client } from '../../connection/client.ts';
+import type { ConnectionMemory } from '../../connection/connection-memory.ts';
+import type { TrackingState } from '../../connection/tracking-state.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Client } from '../../session/client.ts';
-import type { ConnectionMemory } from '../../session/connection-memory.ts';
-import type { TrackingState } from '../../session/tracking-state.ts';
 import { Invalidation, type InvalidationDeps } from './invalidation.ts';
 import { bytesOfPrefixes, Prefixes } from './prefixes.ts';
 

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Config } from '../../config/config.ts';
+import type { Client } from '../../connection/client.ts';
+import { CommandStat } from '../../connection/command-stat.ts';
 import { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
-import { CommandStat } from '../../session/command-stat.ts';
 import { Stats } from './stats.ts';
 
 const client = { name: 'n', connection: { remote: '127.0.0.1:5' } } as unknown as Client;

@@ -9,11 +9,11 @@
 import { forClients } from '../../base/error-codes.ts';
 import { loggedText } from '../../base/logged-text.ts';
 import type { Config } from '../../config/config.ts';
+import type { Client } from '../../connection/client.ts';
+import { type CommandStat, SlowCalls } from '../../connection/command-stat.ts';
+import { noWaits } from '../../connection/wait-reasons.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
-import { type CommandStat, SlowCalls } from '../../session/command-stat.ts';
-import { noWaits } from '../../session/wait-reasons.ts';
 import { RefusedWrites } from './refused-writes.ts';
 
 /** Number of samples for instantaneous metrics, one each 100 ms. */

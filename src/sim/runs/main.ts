@@ -4,7 +4,7 @@
  */
 import { parseArgs } from 'node:util';
 import { TUNABLES } from '../../base/tunable.ts';
-import { timesWaited } from '../../session/wait-reasons.ts';
+import { timesWaited } from '../../connection/wait-reasons.ts';
 import { show } from '../checkers/history.ts';
 import { problemsOf } from '../checkers/verdict.ts';
 import { USUAL, withShare } from '../clients/workload.ts';

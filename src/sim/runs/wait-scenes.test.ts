@@ -1,6 +1,6 @@
 // @isolation simulated
 import assert from 'node:assert/strict';
-import { timesWaited } from '../../session/wait-reasons.ts';
+import { timesWaited } from '../../connection/wait-reasons.ts';
 import { test } from '../effort.ts';
 import { playWaitScene, WAIT_SCENES } from './wait-scenes.ts';
 

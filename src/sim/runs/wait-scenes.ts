@@ -1,9 +1,9 @@
 /**
- * Short scenes that make a command wait for the reasons that a short random run seldom has (`session/wait-reasons`).
+ * Short scenes that make a command wait for the reasons that a short random run seldom has (`connection/wait-reasons`).
  * `npm run sim:compare` compares their digests, so that a refactoring is checked on every kind of wait.
  */
 import assert from 'node:assert/strict';
-import { timesWaited, type WaitReason } from '../../session/wait-reasons.ts';
+import { timesWaited, type WaitReason } from '../../connection/wait-reasons.ts';
 import { type ClusterOptions, type Machine, SimCluster } from '../cluster.ts';
 import { withLimits } from '../faults/limits.ts';
 import type { DiskPart } from '../world/disk.ts';

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** A waiting command is counted by its reason until it ends, however it ends, and passes nothing on to the next one. */
 import assert from 'node:assert/strict';
-import { timesWaited, type WaitReason } from '../../../session/wait-reasons.ts';
+import { timesWaited, type WaitReason } from '../../../connection/wait-reasons.ts';
 import { type Machine, SimCluster } from '../../cluster.ts';
 import { test } from '../../effort.ts';
 

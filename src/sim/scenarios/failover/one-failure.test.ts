@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { HEARTBEAT_MS } from '../../../cluster/bus/failure-detector.ts';
 import { REMEMBER_MS } from '../../../cluster/replication/reply-cache.ts';
-import { EVERYTHING, MAX_RECORDED_BYTES } from '../../../session/stamp.ts';
+import { EVERYTHING, MAX_RECORDED_BYTES } from '../../../connection/stamp.ts';
 import type { Machine } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
 import { restart } from '../../processes.ts';

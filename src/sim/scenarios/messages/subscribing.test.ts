@@ -1,7 +1,7 @@
 // @isolation simulated
 /** A subscription begins at once at its own node, and only its confirmation waits for the other nodes. */
 import assert from 'node:assert/strict';
-import { PROGRAM_WRITES } from '../../../session/subscriptions.ts';
+import { PROGRAM_WRITES } from '../../../connection/subscriptions.ts';
 import { test } from '../../effort.ts';
 import { KINDS, PubSubScene } from '../../scenes/pubsub-scene.ts';
 
