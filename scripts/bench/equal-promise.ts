@@ -57,7 +57,7 @@ export function equalPromiseTable(rounds: number): Promise<string> {
       theirs.map((own, i) => storeOf(theirs[i % CONNECTIONS], withWait(own))),
     ];
     for (const stores of systems) {
-      await Promise.all(Array.from({ length: KEYS }, (_, n) => stores[n % stores.length].set(`key:${n}`, VALUE)));
+      for (let n = 0; n < KEYS; n++) await stores[0].set(`key:${n}`, VALUE);
       for (let n = 0; n < PAGES; n++) await stores[0].set(`page:${n}`, PAGE);
     }
     const rows: Row[] = [];
