@@ -46,7 +46,7 @@ export function hookIntoStore(store: Store, cluster: ClusterView): void {
     },
   });
   store.keys.outbox = new Outbox();
-  store.keys.remoteEvents.onRemoteChange = (slot) => uncommitted.markDoubtful(slot);
+  store.keys.remoteChanges.onChange = (slot) => uncommitted.markDoubtful(slot);
   store.keys.listener.onBackgroundWrite = () => {
     const { outbox, undoLog, listener } = store.keys;
     const group = outbox!.count > 0 ? groups.at(outbox!.slots[0]) : null;

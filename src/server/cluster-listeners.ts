@@ -37,7 +37,7 @@ export function listenToCluster(
   );
   events.peerLost.add(
     (peer) => invalidation.onPeerLost(peer),
-    (peer) => forwardSender.onPeerLost(peer),
+    (peer) => forwardSender.fenced.onPeerLost(peer),
   );
   events.routesChanged.add(
     () => gate.onRoutesChanged(),

@@ -39,13 +39,7 @@ function factsOf(side: Side): unknown {
   return [
     [row.latin1(), rowDeadline(o), o.state === null, keys.contextHashOf(db, Buffer.from('k'), 0, 1, SLOT, false)],
     [o.type, o.type === NONE ? '' : o.text(), o.bytes === null, o.deadline, o.flags & (RAW | TEXT)],
-    [
-      db.keys,
-      db.expires,
-      keys.writer.lastUnrecordedTimestamp,
-      keys.remoteEvents.remoteChangeCount,
-      keys.stats.siblings,
-    ],
+    [db.keys, db.expires, keys.ownEvents.lastUnrecordedTimestamp, keys.remoteChanges.count, keys.stats.siblings],
   ];
 }
 

@@ -194,14 +194,14 @@ export class Expiry {
       const settleMs = keys.removalRules.settleMs();
       const slot = isPacked ? packed.slot(x) : x.slot;
       if (keys.isLogged(slot)) {
-        if (due <= keys.time.certainUpTo() && keys.mayRemove(slot)) {
+        if (due <= keys.time.certainUpTo() && keys.removals.mayRemove(slot)) {
           const db = keys.databases[isPacked ? packed.db(x) : x.db];
           const o = isPacked ? keys.shard(db, slot).get(packed.key(x))! : x;
           return o.state?.absent ? this.checkWhenWhole(o) : this.removeLogged(db, o);
         }
-      } else if (due <= keys.expiredUpTo(slot) && (breaks.dropsByOwnClock || keys.mayRemove(slot))) {
+      } else if (due <= keys.removals.expiredUpTo(slot) && (breaks.dropsByOwnClock || keys.removals.mayRemove(slot))) {
         const db = keys.databases[isPacked ? packed.db(x) : x.db];
-        const until = keys.removableUpTo(slot);
+        const until = keys.removals.removableUpTo(slot);
         const isRemovable = due <= until || breaks.dropsByOwnClock;
         if (isRemovable || keys.listener.notify !== null) {
           if (isPacked && isRemovable && keys.writer.expireRecord(db, x)) return 1;
@@ -268,7 +268,8 @@ export class Expiry {
   /** Returns true for a collection that has expired for good, and that no replica should have to load whole. */
   private mustShrink(o: StoredKey): boolean {
     const { keys } = this;
-    const isFinal = o.deadline !== 0 && o.deadline <= keys.removableUpTo(o.slot) && keys.mayRemove(o.slot);
+    const isFinal =
+      o.deadline !== 0 && o.deadline <= keys.removals.removableUpTo(o.slot) && keys.removals.mayRemove(o.slot);
     const isLarge = this.shrinking.has(o)
       ? exceedsShare(keys, o, SHRUNK_SHARE)
       : isOversized(keys, keys.partialKeys.placeOf(o));
@@ -381,12 +382,12 @@ export class Expiry {
             continue;
           }
           const isNewer = keys.listener.notify !== null && deadline > this.announcedUpTo;
-          const usual = isNewer ? keys.expiredUpTo(slot) : keys.removableUpTo(slot);
+          const usual = isNewer ? keys.removals.expiredUpTo(slot) : keys.removals.removableUpTo(slot);
           const upTo = keys.isLogged(slot) ? keys.time.certainUpTo() : usual;
           if (deadline > upTo || keys.frozen?.moves(key) || keys.lock.hidesRow({ pos, key })) continue;
           // The load of a damaged key would fail the whole pass. The scrub has it healed.
           if (this.keyCache.damage.mayHideKey({ db, key, slot })) continue;
-          if (shard.pendingReplay === null && !shard.has(key) && keys.mayRemove(slot))
+          if (shard.pendingReplay === null && !shard.has(key) && keys.removals.mayRemove(slot))
             places.push({ db, key, slot, leaves: keys.isSoleMember ? NO_LEAVES : undefined });
         }
         await this.keyCache.loadEach(places, true, ({ db, key, slot }) => {

@@ -210,7 +210,8 @@ class Driver {
       }
       case 'persist':
       case 'expire':
-        if (found !== null) keys.writer.setDeadline(db, found, o.op === 'expire' ? keys.scope.now + 100_000 + o.by : 0);
+        if (found !== null)
+          keys.wholeKeys.setDeadline(db, found, o.op === 'expire' ? keys.scope.now + 100_000 + o.by : 0);
         break;
       case 'remember':
         this.remembered.set(name, seenOf(any));

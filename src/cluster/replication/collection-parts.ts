@@ -228,7 +228,7 @@ export async function applyPart(store: Store, place: KeyPlace, part: Part): Prom
       keys.journal.w.ensure(part.entries.reduce((sum, e) => sum + REF_BYTES + e.field.length + e.data.length, 0));
       for (const event of eventsOf(part)) {
         keys.remoteEvents.replay(db, key, event, false, false);
-        keys.remoteEvents.noteMerge(place.slot);
+        keys.remoteChanges.noteMerge(place.slot);
         recordEvent(keys.journal.w, db.index, key, event);
       }
     });

@@ -29,8 +29,8 @@ export function deadlineOfKey({ keys }: CommandContext, { address, o }: FoundKey
  */
 export function setDeadline(c: CommandContext, address: RecordAddress, deadline: number): void {
   const { keys, db } = c;
-  if (address !== NOT_PACKED && keys.writer.setRecordDeadline(db, address, deadline)) return;
-  keys.writer.setDeadline(db, keys.peekForWrite(db, c.argv.str(1), c.slot(1))!, deadline);
+  if (address !== NOT_PACKED && keys.wholeKeys.setRecordDeadline(db, address, deadline)) return;
+  keys.wholeKeys.setDeadline(db, keys.peekForWrite(db, c.argv.str(1), c.slot(1))!, deadline);
 }
 
 export const NX = 1;

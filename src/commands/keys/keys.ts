@@ -106,7 +106,7 @@ function rename(c: CommandContext, onlyNew: boolean): boolean {
   if (source === null) throw NO_SUCH_KEY;
   if (from === to || (onlyNew && target !== null)) return false;
   const [oldType, newType] = [target?.type ?? NONE, source.type];
-  keys.writer.copyTo(source, db, to, c.slot(2), isStandaloneCommand(c));
+  keys.wholeKeys.copyTo(source, db, to, c.slot(2), isStandaloneCommand(c));
   keys.writer.remove(db, source);
   // Redis deletes a destination that exists, so the key counts as new.
   if (target !== null) keys.listener.notify?.(db, 'new', to, 'n');
@@ -153,7 +153,7 @@ function copy(c: CommandContext): void {
     return;
   }
   const oldType = old?.type ?? NONE;
-  keys.writer.copyTo(source, target, to, c.slot(2), isStandaloneCommand(c));
+  keys.wholeKeys.copyTo(source, target, to, c.slot(2), isStandaloneCommand(c));
   // Redis deletes a destination that exists, so the key counts as new.
   if (old !== null) keys.listener.notify?.(target, 'new', to, 'n');
   keys.listener.notify?.(target, 'copy_to', to, 'g');
@@ -174,7 +174,7 @@ function move(c: CommandContext): void {
     c.out.int(0);
     return;
   }
-  keys.writer.copyTo(source, target, key, slot, isStandaloneCommand(c));
+  keys.wholeKeys.copyTo(source, target, key, slot, isStandaloneCommand(c));
   keys.writer.remove(db, source);
   keys.listener.notify?.(db, 'move_from', key, 'g');
   keys.listener.notify?.(target, 'move_to', key, 'g');

@@ -278,7 +278,7 @@ function getex(c: CommandContext): void {
   replyValueOrNil(out, o);
   if (deadline !== 0 && deadline <= c.now) deleteKey(c, o);
   else if (deadline !== 0 || (flags & PERSIST && o.deadline !== 0)) {
-    keys.writer.setDeadline(db, o, deadline);
+    keys.wholeKeys.setDeadline(db, o, deadline);
     keys.listener.notify?.(db, deadline === 0 ? 'persist' : 'expire', key, 'g');
   }
 }

@@ -20,7 +20,6 @@ import {
   textOf,
   workBuffer,
 } from '../../base/bytes.ts';
-import type { AbsentLeaves } from './absent-leaves.ts';
 import {
   allocate,
   allocateBriefly,
@@ -71,6 +70,13 @@ export interface LeafSnapshot {
   readonly isOrder: boolean;
 }
 
+/** The part of `AbsentLeaves` that a leaf uses while its bytes are on disk only. */
+interface Absences {
+  count: number;
+  savedBytes: number;
+  miss(leaves: readonly Leaf[] | null): never;
+}
+
 export class Leaf {
   count = 0;
   /**
@@ -84,7 +90,7 @@ export class Leaf {
   /** True if the leaf belongs to a secondary index, such as a sorted set's order by score, not to the item tree. */
   isOfOrder = false;
   /** The collection's tracker of unloaded leaves while this leaf's bytes are on disk only; otherwise null. */
-  absentFrom: AbsentLeaves | null = null;
+  absentFrom: Absences | null = null;
   absentFirst = '';
   /** The lower bound that the leaf's node holds. It usually equals the first field, and then both share one string. */
   bound = '';
@@ -494,7 +500,7 @@ export class Leaf {
   }
 
   /** Evicts the leaf's bytes from memory. The leaf's disk row must be up to date. */
-  unload(absent: AbsentLeaves, first = this.firstField()): void {
+  unload(absent: Absences, first = this.firstField()): void {
     this.absentFirst = first;
     this.absentFrom = absent;
     this.bytes = NO_BYTES;

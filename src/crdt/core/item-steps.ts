@@ -1,5 +1,5 @@
 /**
- * Validates an encoded event before it is applied in place to a large collection (`store/write/in-place-events`).
+ * Validates an encoded event before it is applied in place to a large collection (`store/in-place/in-place-events`).
  * Changes in the collection's B-tree leaves cannot be rolled back, so the whole event is read and checked before the
  * first change. The result is a list of *steps*, each of which removes or writes one item.
  */

@@ -8,10 +8,10 @@ import { Context } from '../../causality/context.ts';
 import type { Dot } from '../../causality/dot.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { runs, scaledTest } from '../../sim/effort.ts';
+import { registerName } from '../core/dot-names.ts';
 import type { Addition, KeyEvent } from '../core/event.ts';
 import { REGISTER, TWIN } from '../core/kinds.ts';
 import { joinInto } from './join.ts';
-import { registerName } from './key-deadline.ts';
 import { KeyState } from './state.ts';
 
 function twinEntry(undone: Dot, counts: Dot): Addition {

@@ -9,9 +9,9 @@
  * The server itself creates no `TWIN` entries. It applies this rule to any that it finds in stored or received data.
  */
 
+import { namedDot } from '../core/dot-names.ts';
 import type { EntryRef } from '../core/event.ts';
 import { REGISTER, TWIN } from '../core/kinds.ts';
-import { namedDot } from './key-deadline.ts';
 
 /**
  * The entry that the undo of a duplicated write leaves. `field` names the undone version, and `aux` the kept version.

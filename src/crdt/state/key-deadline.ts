@@ -11,24 +11,16 @@
  * Each version (register) of a string carries its own deadline, which counts as asked unless a `DEADLINE` entry names
  * that version. A collection's metadata entry carries a deadline too (`crdt/collections/head`).
  */
-import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
+
+import { ACTOR_BYTES } from '../../causality/actors.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import { type Dot, laterDot } from '../../causality/dot.ts';
+import { namedDot, registerName } from '../core/dot-names.ts';
 import type { Entry } from '../core/entry.ts';
 import type { Addition } from '../core/event.ts';
 import { ANCHOR, DEADLINE, FOUND, INCREMENT, RECORD, REGISTER } from '../core/kinds.ts';
 import { latestOfKind, runStart } from './counter.ts';
 import type { KeyState } from './state.ts';
-
-/** Encodes the dot of a string's version as the name by which other entries refer to it. Returns '' for null. */
-export function registerName(register: Dot | null): string {
-  return register === null ? '' : actorName(register.actor) + register.hlc.toString(36);
-}
-
-/** Decodes a name from `registerName` into its dot. */
-export function namedDot(name: string): Dot {
-  return { actor: actorNumber(name.slice(0, ACTOR_BYTES)), hlc: Number.parseInt(name.slice(ACTOR_BYTES), 36) };
-}
 
 /**
  * Returns the name by which an expiry time refers to a string's value: that of its visible version, or else of its

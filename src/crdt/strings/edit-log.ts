@@ -13,11 +13,11 @@
 import { copyBytes } from '../../base/bytes.ts';
 import { CHUNK_BYTES } from '../../base/limits.ts';
 import { laterDot, numberOfSortable, sortableDot } from '../../causality/dot.ts';
+import { registerName } from '../core/dot-names.ts';
 import type { Entry } from '../core/entry.ts';
 import type { Addition } from '../core/event.ts';
 import type { Item, Items } from '../core/items.ts';
 import { ANCHOR, EDITS, FOLDED } from '../core/kinds.ts';
-import { registerName } from '../state/key-deadline.ts';
 import type { KeyState } from '../state/state.ts';
 import { chunkIndex, overlayChunks, shownChunks } from './chunks.ts';
 import { applyEdit, decodeEdits, type EditedString } from './edits.ts';

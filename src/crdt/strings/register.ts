@@ -6,9 +6,10 @@
  * siblings, the latest first.
  */
 import { laterDot } from '../../causality/dot.ts';
+import { registerName } from '../core/dot-names.ts';
 import type { Entry } from '../core/entry.ts';
 import { DEADLINE, REGISTER } from '../core/kinds.ts';
-import { laterDeadline, registerName, stringDeadline } from '../state/key-deadline.ts';
+import { laterDeadline, stringDeadline } from '../state/key-deadline.ts';
 import type { KeyState } from '../state/state.ts';
 
 /**

@@ -7,7 +7,7 @@
  */
 import { errorFromText } from '../../base/error-codes.ts';
 import type { ReplyPlaceholder } from '../../connection/client.ts';
-import type { InternalClients } from '../execution/internal-client.ts';
+import type { InternalClients } from '../execution/internal-clients.ts';
 import type { Output } from '../execution/output.ts';
 import type { Reply } from '../execution/suspension.ts';
 

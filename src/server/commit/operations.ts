@@ -245,7 +245,7 @@ export class Operations {
     }
     op.subscribed = client.progress?.hasSubscribed ? client.progress : null;
     op.partition = current.partition;
-    op.remoteChangesSeen = store.keys.remoteEvents.remoteChangeCount;
+    op.remoteChangesSeen = store.keys.remoteChanges.count;
     if (holdsJournal(op)) quorumBatch.mayDrop = true;
     op.reruns = internal ? client.reruns : 0;
     table.ops[opNumber] = op;

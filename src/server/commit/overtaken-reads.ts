@@ -62,7 +62,7 @@ export function overtakenReads(
       const places = operations.placesOf(op, argumentsOf(quorumBatch, op));
       const others = places.length > MAX_KEYS ? null : places.filter((place) => !isWritten(place));
       if (others === null || (isWide ? !others.every(isCheckable) : others.length > 0)) continue;
-      if (places.some(({ slot }) => keys.remoteEvents.hadRemoteChange(slot, op.remoteChangesSeen))) continue;
+      if (places.some(({ slot }) => keys.remoteChanges.had(slot, op.remoteChangesSeen))) continue;
       const reply = output.unsentReply(quorumBatch, op.start, op.end);
       if ((bytes += reply.length) > MAX_OVERTAKEN_BYTES) continue;
       reads.push({ mark: op.stamp.mark, reply });

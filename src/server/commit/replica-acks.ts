@@ -185,7 +185,7 @@ export class ReplicaAcks implements QuorumBatchOwner {
     if (isRead && cluster.uncommitted.isOpen(place.slot)) {
       // A replica that was asked late (`Replicator.hedge`) may differ only by this node's own later writes. The read is
       // then still valid.
-      const hasChanged = this.store.keys.remoteEvents.hadRemoteChange(place.slot, op.remoteChangesSeen);
+      const hasChanged = this.store.keys.remoteChanges.had(place.slot, op.remoteChangesSeen);
       if (!hasChanged && this.covers(place, theirs)) return;
       // The local state may still be rolled back, so the replica's state must not be merged into it yet.
       if (!breaks.repliesDespiteNewerState) this.recheckRead(quorumBatch!, op, place);
@@ -198,7 +198,7 @@ export class ReplicaAcks implements QuorumBatchOwner {
     // and other nodes may have built on it since.
     if (isWrite(op)) return;
     // Check for any remote change since the read ran, because the newer state may also have arrived by another path.
-    if (!this.store.keys.remoteEvents.hadRemoteChange(place.slot, op.remoteChangesSeen)) return;
+    if (!this.store.keys.remoteChanges.had(place.slot, op.remoteChangesSeen)) return;
     this.rollbacks.rerun(this.rollbacks.retractDependents([], place), false);
   }
 
@@ -257,7 +257,7 @@ export class ReplicaAcks implements QuorumBatchOwner {
         if (change === null) continue;
         return (
           quorumVerdict(candidate, op.n, replicaSetsOf(op)) === true &&
-          !this.store.keys.remoteEvents.hadRemoteChange(slot, read.remoteChangesSeen, op.remoteChangesSeen)
+          !this.store.keys.remoteChanges.had(slot, read.remoteChangesSeen, op.remoteChangesSeen)
         );
       }
     return false;

@@ -206,7 +206,7 @@ export class Rollbacks {
     for (const { quorumBatch, op } of this.byKey.connectedTo(used, this.cluster.replicator.unansweredQuorumBatches())) {
       while (waiting.length > 0 && byOrder(waiting.at(-1)!, { quorumBatch, op }) < 0) add(waiting.pop()!);
       const mayBeStale =
-        newerState !== null && !isWrite(op) && keys.remoteEvents.hadRemoteChange(newerState.slot, op.remoteChangesSeen);
+        newerState !== null && !isWrite(op) && keys.remoteChanges.had(newerState.slot, op.remoteChangesSeen);
       if (stale.length === 0 && !mayBeStale) continue;
       const places = this.placesOf(quorumBatch, op);
       const hasMissed = mayBeStale && places.some((place) => nameOf(place) === nameOf(newerState));

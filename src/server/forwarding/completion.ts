@@ -97,7 +97,7 @@ export class Completion {
       const r = new ByteReader(reply);
       const [takenAt, place] = [r.u53(), store.placeOf(store.keys.databases[r.u8()], r.str())];
       const hasSpread = await exchanges.getOrInsertComputed(nameOf(place), () => this.exchange(place, lost));
-      const isPassed = store.keys.remoteEvents.hadMerge(place.slot, takenAt) && !breaks.ignoresLaterWrite;
+      const isPassed = store.keys.remoteChanges.hadMerge(place.slot, takenAt) && !breaks.ignoresLaterWrite;
       return { id, key: nameOf(place), isConfirmed: hasSpread && !isPassed };
     };
     const taken = ids.map((id) => records.get(id) ?? []).filter(([first]) => first?.kind === TAKEN);

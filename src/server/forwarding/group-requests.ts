@@ -6,6 +6,7 @@
  * A command is *in doubt* if an attempt has ended without a reply and may have run. A read is in doubt only if its
  * connection has sent a write after it, because a second run could see that write.
  */
+
 import { transferMs } from '../../cluster/bus/fragments.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ANSWER_MS, STALLED_MS } from '../../cluster/consensus/deps.ts';
@@ -13,6 +14,7 @@ import { ANNOUNCEMENT_MS, type Group } from '../../cluster/consensus/group.ts';
 import type { Groups } from '../../cluster/consensus/groups.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
 import type { PendingCommand } from './pending-commands.ts';
+import { isAnswering, type PendingCommands } from './pending-commands.ts';
 
 export class GroupRequests {
   private readonly groups: Groups;
@@ -113,6 +115,20 @@ export class GroupRequests {
     const waitedMs = commandTime - since - transferMs(pendingBytes);
     if (waitedMs <= ANSWER_MS) return false;
     return waitedMs > STALLED_MS + ANSWER_MS || !isAtWork(group, peer!, since, commandTime);
+  }
+
+  /**
+   * Returns the commands whose coordinators are lost, which must be repeated, and the overdue ones. An overdue command is
+   * not repeated: its peer may still run later commands of its connection, and the repeat would then come after them.
+   */
+  failedAmong(pending: PendingCommands, commandTime: number): { lost: PendingCommand[]; overdue: PendingCommand[] } {
+    const [lost, overdue]: PendingCommand[][] = [[], []];
+    for (const forwarded of pending.sent(({ groupLink }) => groupLink !== null)) {
+      if (this.isLost(forwarded)) lost.push(forwarded);
+      else if (this.isOverdue(forwarded, commandTime, pending.bytes) && !isAnswering(forwarded.peer!))
+        overdue.push(forwarded);
+    }
+    return { lost, overdue };
   }
 }
 

@@ -146,7 +146,7 @@ export class ClusterRouting implements Routing, CommandRouting {
   /** The counters of routing, forwarding and rollback since the node started, for INFO and `/metrics`. */
   get stats() {
     return {
-      ...this.router.stats,
+      ...this.router.checks.stats,
       ...this.quorums.stats,
       ...this.commit.stats,
       followed: this.order.timesWaited,

@@ -207,8 +207,8 @@ export class Invalidation {
   private readonly onLocalChange = (_db: number, key: string): void => {
     const { keys } = this.deps;
     const { coordinator, isUnreachable, write } = this.cluster!.routeOf(keys.groups.slotOf(key));
-    const byOthers = keys.remoteEvents.remoteChangeCount !== this.seenRemoteChanges;
-    this.seenRemoteChanges = keys.remoteEvents.remoteChangeCount;
+    const byOthers = keys.remoteChanges.count !== this.seenRemoteChanges;
+    this.seenRemoteChanges = keys.remoteChanges.count;
     const coordinates = coordinator === null && !isUnreachable;
     for (const [peer, wants] of this.followers)
       if (byOthers ? coordinates || wants === ALL : !write.targets.includes(peer)) this.add(peer, key);

@@ -53,7 +53,7 @@ export class EvictionLoader {
         if (!unloader.isFull) return;
         const o = here.has(name) ? undefined : shard.get(name);
         // A key that a client wrote during the load is in use, and is kept.
-        if (o === undefined || o.flags & DIRTY || !eviction.appliesTo(o) || !keys.mayRemove(o.slot)) continue;
+        if (o === undefined || o.flags & DIRTY || !eviction.appliesTo(o) || !keys.removals.mayRemove(o.slot)) continue;
         unloader.deleteKey(db, o);
       }
       return;
@@ -68,7 +68,7 @@ export class EvictionLoader {
     const { keys } = this;
     const slots = SLOTS / keys.partitions;
     for (let slot = partition * slots; slot < (partition + 1) * slots; slot++)
-      if (keys.groups.at(slot) === null) return keys.mayRemove(slot);
+      if (keys.groups.at(slot) === null) return keys.removals.mayRemove(slot);
     return false;
   }
 

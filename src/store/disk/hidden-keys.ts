@@ -32,7 +32,7 @@ export class HiddenKeys {
       typeof x === 'number'
         ? [packed.mark(x), packed.hash(x), packed.db(x), packed.slot(x)]
         : [x.wheelMark, secretHash(x.key), x.db, x.slot];
-    const buckets = this.keys.mayRemove(slot) ? this.own : this.foreign;
+    const buckets = this.keys.removals.mayRemove(slot) ? this.own : this.foreign;
     if (!buckets.has(mark)) buckets.set(mark, []);
     buckets.get(mark)!.push(hash, db, slot);
   }
@@ -48,7 +48,7 @@ export class HiddenKeys {
   /** Returns a hidden key that this node may remove, or null. The key is taken off the list. */
   take(): StoredKey | RecordAddress | null {
     for (let x = this.last(this.own, true); x !== null; x = this.last(this.own, true))
-      if (this.keys.mayRemove(typeof x === 'number' ? this.keys.packed.slot(x) : x.slot)) return x;
+      if (this.keys.removals.mayRemove(typeof x === 'number' ? this.keys.packed.slot(x) : x.slot)) return x;
     return null;
   }
 

@@ -79,7 +79,7 @@ test('records that a row has are not applied, so its key is not written again', 
   await first.checkpoint();
   const second = await start(await disk.left(() => true));
   const applied: unknown[] = [];
-  second.store.keys.remoteEvents.onRemoteChange = (slot) => void applied.push(slot);
+  second.store.keys.remoteChanges.onChange = (slot) => void applied.push(slot);
   assert.deepEqual(await second.ask('SMEMBERS k'), ['c']);
   await second.checkpoint();
   assert.deepEqual([applied, second.store.checkpointer.rows], [[], 0]);

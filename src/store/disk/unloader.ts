@@ -13,7 +13,7 @@ import { NONE } from '../../crdt/core/kinds.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Database } from '../keyspace/database.ts';
 import { BloomFilter } from '../memory/bloom-filter.ts';
-import { canPack } from '../memory/packed-records.ts';
+import { canPack } from '../memory/packed-objects.ts';
 import type { Shard } from '../memory/shard.ts';
 import type { RecordAddress } from '../memory/slab.ts';
 import { CHECKPOINTING, DIRTY, type StoredKey } from '../memory/stored-key.ts';
@@ -135,7 +135,7 @@ export class Unloader {
       const { db, shard } = hand;
       if (this.isHeapFull && !isAboveLimit()) {
         looked++;
-        if (typeof x !== 'number' && this.isHeapBound(x) && eviction.isColdest(x) && keys.mayRemove(x.slot))
+        if (typeof x !== 'number' && this.isHeapBound(x) && eviction.isColdest(x) && keys.removals.mayRemove(x.slot))
           this.deleteKey(db, x);
         continue;
       }
@@ -280,7 +280,7 @@ export class Unloader {
     const { limit } = this.cache;
     if (!eviction.isColdest(x)) return;
     const isPacked = typeof x === 'number';
-    if (!keys.mayRemove(isPacked ? keys.packed.slot(x) : x.slot)) {
+    if (!keys.removals.mayRemove(isPacked ? keys.packed.slot(x) : x.slot)) {
       // Only the key's coordinator may delete it, and that node is usually short of memory too. So this node waits, and
       // unloads the key only when it is well above its limit.
       if (keys.accounts.bytes > limit * EVICT_OVERSHOOT && this.isCold(x)) this.unloadKey(db, shard, x);

@@ -14,10 +14,8 @@
 import { compareBytes, textOf } from '../../base/bytes.ts';
 import { WRONG_TYPE } from '../../base/errors.ts';
 import { type HybridClock, msOfHlc } from '../../causality/clock.ts';
-import type { Context } from '../../causality/context.ts';
 import type { NodeTime } from '../../causality/node-time.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
-import { anchorOf } from '../../crdt/strings/edit-log.ts';
 import { isSiblingLive } from '../../crdt/strings/register.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
@@ -31,8 +29,8 @@ import { COLLECTION } from '../memory/packed-records.ts';
 import { PackedUndo } from '../memory/packed-undo.ts';
 import type { Shard } from '../memory/shard.ts';
 import { refreshView } from '../memory/simple-forms.ts';
-import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
-import { CHECKPOINTING, COUNTED_EXPIRES, RAW, StoredKey, TEXT, USES } from '../memory/stored-key.ts';
+import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
+import { COUNTED_EXPIRES, RAW, StoredKey, TEXT, USES } from '../memory/stored-key.ts';
 import { TimingWheel } from '../memory/timing-wheel.ts';
 import { UndoLog } from '../memory/undo-log.ts';
 import { Absences } from './absences.ts';
@@ -42,18 +40,14 @@ import { KeyAccounts } from './key-accounts.ts';
 import { KeyStats, MAX_SIBLINGS } from './key-stats.ts';
 import { KeyspaceListener } from './keyspace-listener.ts';
 import { PartialKeys } from './partial-keys.ts';
+import { RemoteChanges } from './remote-changes.ts';
 import { REMOVES_NOTHING, type RemovalRules } from './removal-rules.ts';
+import { Removals } from './removals.ts';
 import { ResidentKeys } from './resident-keys.ts';
 
 /** The bits that represent the encoding flags RAW and TEXT in messages between nodes. */
 const SENT_RAW = 1;
 const SENT_TEXT = 2;
-
-/**
- * An edited string that is an object is packed by its next edit if it has at most this many entries, as after its first
- * edit or after a fold. A larger state would take too long to convert back and forth between writes and reads.
- */
-const FEW_ENTRIES = 6;
 
 export interface KeyspaceOptions {
   actor: number;
@@ -139,6 +133,7 @@ export class Keyspace {
   keepsExpired = false;
   /** The rules for when this node may remove expired or evicted keys. It removes none until `Store.start` sets them. */
   removalRules: RemovalRules = REMOVES_NOTHING;
+  readonly removals: Removals = new Removals(this);
   /**
    * The number of partitions whose journal records have not been replayed since the start. 0 once the replay has ended.
    */
@@ -146,6 +141,7 @@ export class Keyspace {
   readonly catchUp: KeyspaceOptions['catchUp'];
   readonly catchUpAll: KeyspaceOptions['catchUpAll'];
   readonly stats = new KeyStats();
+  readonly remoteChanges = new RemoteChanges();
 
   readonly clock: HybridClock;
   readonly time: NodeTime;
@@ -259,7 +255,7 @@ export class Keyspace {
   /**
    * Handles the lookup of a key that is not in memory. Throws MISS, unless the key is known not to be on disk either.
    */
-  private expectAbsent(shard: Shard, db: Database, key: string, slot: number): void {
+  protected expectAbsent(shard: Shard, db: Database, key: string, slot: number): void {
     if (!shard.isKnownAbsent(key))
       this.scope.miss(
         this.scope.leafUse === LEAVES_ON_DEMAND ? { db, key, slot, leaves: NO_LEAVES } : { db, key, slot },
@@ -271,7 +267,7 @@ export class Keyspace {
    * Returns true if all keys of the slot's shard are in memory and packed, so that a key without a record does not
    * exist. Reading this from a compact array avoids a CPU cache miss on the shard object.
    */
-  private hasOnlyRecords(db: Database, slot: number): boolean {
+  protected hasOnlyRecords(db: Database, slot: number): boolean {
     return db.onlyRecords[slot >> this.shift] === 1;
   }
 
@@ -429,118 +425,6 @@ export class Keyspace {
   }
 
   /**
-   * Returns the record of a small collection that can be edited in place (`store/write/in-place-edits`). Returns
-   * NOT_PACKED if nothing is stored for the key or a record can replace its tombstone, and NEEDS_OBJECT if the write
-   * must use the key's object. Throws MISS if the key must be loaded from disk.
-   * @param address the key's current record, or NOT_PACKED
-   */
-  editableCollection(place: KeyPlace, address: RecordAddress): RecordAddress {
-    if (address === NOT_PACKED) {
-      const { db, slot } = place;
-      if (this.hasOnlyRecords(db, slot)) {
-        this.scope.clearLastFound();
-        return NOT_PACKED;
-      }
-      const shard = db.shards[slot >> this.shift];
-      const { key } = place;
-      const o = shard.objects.size > 0 ? shard.objects.get(key) : undefined;
-      if (o === undefined) {
-        this.expectAbsent(shard, db, key, slot);
-        return NOT_PACKED;
-      }
-      if (this.canReplaceTombstone(o)) {
-        this.countObjectUse(o);
-        this.scope.lastFound = o;
-        this.scope.lastRecord = NOT_PACKED;
-        return NOT_PACKED;
-      }
-      // An earlier command may have unpacked the collection. Pack it again, so that it can be edited in place.
-      if (o.state !== null && o.isBetterPacked) address = this.residents.repack(shard, o);
-      if (address === NOT_PACKED) return NEEDS_OBJECT;
-    }
-    if (!this.isEditable(address)) return NEEDS_OBJECT;
-    this.countRecordUse(address);
-    this.scope.lastRecord = address;
-    return address;
-  }
-
-  /**
-   * Returns true if `o` is a tombstone without entries, which a new record can replace. Always false on a single node,
-   * because the general path shortens the context there.
-   */
-  canReplaceTombstone(o: StoredKey): boolean {
-    return o.type === NONE && o.state === null && (o.flags & CHECKPOINTING) === 0 && !this.isSoleMember;
-  }
-
-  /** Returns the object of the key buf[start, end), or null if the key is packed or not in memory. */
-  objectAt(db: Database, buf: Buffer, start: number, end: number, slot: number): StoredKey | null {
-    if (this.hasOnlyRecords(db, slot)) return null;
-    const { objects } = this.shard(db, slot);
-    return objects.size === 0 ? null : (objects.get(textOf(buf, start, end)) ?? null);
-  }
-
-  /**
-   * Returns the record of the key buf[start, end), or NOT_PACKED. If the key is an object that is faster when packed
-   * (`isBetterPacked`), it is packed first.
-   */
-  packedForm(db: Database, buf: Buffer, start: number, end: number, slot: number): RecordAddress {
-    const address = this.packed.find(db.index, buf, start, end);
-    if (address !== NOT_PACKED) return address;
-    const o = this.objectAt(db, buf, start, end, slot);
-    return o?.isBetterPacked ? this.residents.repack(this.shard(db, slot), o) : NOT_PACKED;
-  }
-
-  /**
-   * Returns the record of the key buf[start, end) for an edit of a string, even if the key has expired or has another
-   * type. Returns NOT_PACKED if nothing is stored for the key, and NEEDS_OBJECT if the key stays an object. Throws MISS
-   * if the key must be loaded from disk.
-   */
-  recordToEdit(db: Database, buf: Buffer, start: number, end: number, slot: number): RecordAddress {
-    let address = this.packed.find(db.index, buf, start, end);
-    if (address !== NOT_PACKED) return address;
-    const o = this.objectAt(db, buf, start, end, slot);
-    if (o === null) return this.isUnknownKey(db, buf, start, end, slot) ? NOT_PACKED : NEEDS_OBJECT;
-    if (this.writesChanges && o.state !== null && o.state.count <= FEW_ENTRIES && anchorOf(o.state) !== null)
-      address = this.residents.repack(this.shard(db, slot), o);
-    return address === NOT_PACKED ? NEEDS_OBJECT : address;
-  }
-
-  /**
-   * Returns the record of the live string buf[start, end), for editing in place (`store/write/strings`). Returns
-   * NOT_PACKED if nothing is stored for the key, and NEEDS_OBJECT if the write must use the key's object. Throws MISS
-   * if the key must be loaded from disk.
-   */
-  editableString(db: Database, buf: Buffer, start: number, end: number, slot: number): RecordAddress {
-    const address = this.recordToEdit(db, buf, start, end, slot);
-    if (address === NOT_PACKED || address === NEEDS_OBJECT) return address;
-    if (this.packed.flags(address) & COLLECTION || !this.isLiveRecord(address)) return NEEDS_OBJECT;
-    this.countRecordUse(address);
-    this.scope.lastRecord = address;
-    return address;
-  }
-
-  /**
-   * Returns true if the record is a live collection that can be edited in place. As a side effect, this node's latest
-   * context interval is moved into the record's header where possible, so that the next write can extend it there.
-   */
-  isEditable(address: RecordAddress): boolean {
-    const { packed } = this;
-    if (!packed.isCollection(address) || !this.isLiveRecord(address)) return false;
-    packed.turnToActor(address, this.actor);
-    return true;
-  }
-
-  /**
-   * Returns true if another node's event, which begins after the timestamp `from`, is later than all writes of its
-   * actor in a key's `context`, and no flush has deleted a part of it.
-   * @param before the hash of the context that the event was based on, which must be that of `context`, or null
-   */
-  canAppend(db: Database, context: Context, actor: number, from: number, before: number | null): boolean {
-    if (before !== null && before !== context.hash()) return false;
-    return from >= Math.max(db.floor, context.highestOf(actor)) && context.isAbove(db.floor);
-  }
-
-  /**
    * Returns true if this node's next write may extend the context interval that ends at the dot (actor, timestamp). In
    * a cluster an interval is never extended across a restart, because it would then cover writes that a crash may have
    * lost.
@@ -593,38 +477,13 @@ export class Keyspace {
    * cluster the key's coordinator removes it in the background.
    */
   private removeOnSight(db: Database, o: StoredKey): void {
-    if (this.isSoleMember && this.mayRemove(o.slot) && o.deadline <= this.removableUpTo(o.slot))
+    if (this.isSoleMember && this.removals.mayRemove(o.slot) && o.deadline <= this.removals.removableUpTo(o.slot))
       this.listener.onExpiredKeyFound?.(db, o);
-  }
-
-  /**
-   * Returns the time up to which this slot's expiry times are final. A key that expired by then is announced to
-   * listeners as expired. The time lags behind the clock, because a write that extends a TTL may still be in flight.
-   */
-  expiredUpTo(slot: number): number {
-    const { removalRules, journal } = this;
-    const heard = journal.isShortOfSpace ? Number.POSITIVE_INFINITY : removalRules.sitesHeardUpTo(slot);
-    return Math.min(this.scope.now, this.time.certainUpTo(), heard) - removalRules.settleMs();
-  }
-
-  /**
-   * Returns the latest expiry time at which a key of this slot may be removed now. Keys that expired later stay hidden,
-   * because another member may have extended their TTL. A node that is short of disk space does not wait for the other
-   * members.
-   */
-  removableUpTo(slot: number): number {
-    const expired = this.expiredUpTo(slot);
-    return this.journal.isShortOfSpace ? expired : Math.min(expired, this.removalRules.membersHeardUpTo(slot));
   }
 
   /** Returns true if the key has expired, but has not been removed yet. */
   isHidden(x: StoredKey | RecordAddress, now = this.scope.now): boolean {
     return typeof x === 'number' ? !this.isLiveRecord(x, now) : x.type !== NONE && !this.isLive(x, now);
-  }
-
-  /** Returns true if this node may now remove keys of the slot on its own initiative, by expiry or eviction. */
-  mayRemove(slot: number): boolean {
-    return !this.keepsExpired && this.journal.acceptsRemovals && this.removalRules.mayRemove(slot);
   }
 
   /** Looks up a live key like `find`, but does not count a keyspace hit or miss. */

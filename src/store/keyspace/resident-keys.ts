@@ -7,7 +7,7 @@
  */
 
 import { secretHash } from '../memory/key-map.ts';
-import { canPack } from '../memory/packed-records.ts';
+import { canPack } from '../memory/packed-objects.ts';
 import { Shard } from '../memory/shard.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import {

@@ -7,7 +7,7 @@
  * copied unchanged when the key is packed or unpacked.
  *
  * The record's header holds one interval of the causal context: the latest range of write timestamps of one actor.
- * `store/write/collection-editor` extends that interval and updates the fixed fields below. If other nodes or earlier
+ * `store/in-place/collection-editor` extends that interval and updates the fixed fields below. If other nodes or earlier
  * processes have written the key, the context has further intervals, which this file calls *older*.
  *
  * The value consists of:

@@ -8,18 +8,8 @@
 
 import { tunable } from '../../base/tunable.ts';
 import { secretHash, secretHashOfBytes } from './key-map.ts';
-import {
-  DEAD,
-  FLAGS,
-  HASH,
-  HEADER_BYTES,
-  INDEX,
-  KEY,
-  LISTED,
-  PackedRecords,
-  SLOT,
-  UNLISTED,
-} from './packed-records.ts';
+import { PackedObjects } from './packed-objects.ts';
+import { DEAD, FLAGS, HASH, HEADER_BYTES, INDEX, KEY, LISTED, SLOT, UNLISTED } from './packed-records.ts';
 import { RecordList } from './record-list.ts';
 import { NOT_PACKED, type RecordAddress, Slab } from './slab.ts';
 import { SLOT_BITS, SLOT_MASK } from './timing-wheel.ts';
@@ -43,7 +33,7 @@ const SHRINK_FROM_PAIRS = 256;
 const SPARSE_FACTOR = 32;
 
 /** The packed records of all partitions, with the hash tables that find them by key name. */
-export class PackedKeys extends PackedRecords {
+export class PackedKeys extends PackedObjects {
   /** The number of packed keys. */
   size = 0;
   /** The estimated memory use of all packed keys, in bytes. */

@@ -5,8 +5,8 @@
  *
  * A record has a header with the same fields as a `StoredKey`, followed by the key's name, its expiry time (`deadline`)
  * and its value. The header also holds one interval (from, to] of the causal context, which is a range of one actor's
- * write timestamps. Strings are read and written in place. When code needs an object, the record is unpacked, and the
- * object represents the key until it is packed again.
+ * write timestamps. Strings are read and written in place. When code needs an object, the record is unpacked
+ * (`packed-objects`), and the object represents the key until it is packed again.
  *
  * The dirty lists (`dirty-lists`) and a running checkpoint refer to records by address. A record on such a list is
  * neither moved nor freed until the list has been processed. If the record stops representing its key before then, it
@@ -15,7 +15,6 @@
 
 import { ByteWriter, copyBytes, copyOf, f64At, putF64, textOf, u53At } from '../../base/bytes.ts';
 import { addHash, subtractHash } from '../../base/hash.ts';
-import { CHUNK_BYTES } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -23,46 +22,25 @@ import { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import { type Entry, HLC_BYTES, hashEntry } from '../../crdt/core/entry.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
-import { isEdited } from '../../crdt/strings/edit-log.ts';
-import { ABRIDGED_TAIL_BYTES, abridgeTail, type Interval, restoreTail } from './abridged-tail.ts';
+import { ABRIDGED_TAIL_BYTES, type Interval, restoreTail } from './abridged-tail.ts';
 import {
   addOlderIntervals,
-  canPackCollection,
   countBefore,
   hasOlderIntervals,
   itemsAt,
   LARGE_AT,
   olderIntervalAt,
   olderIntervalsHash,
-  packCollection,
   packedItems,
   RemovedCollection,
   replaceOlderInterval,
   SUM_AT,
-  unpackCollection,
 } from './packed-collection.ts';
-import {
-  MAX_CONTEXT_BYTES,
-  MAX_STRING_INTERVALS,
-  packContext,
-  packedContextBytes,
-  packedContextHash,
-  unpackContext,
-} from './packed-context.ts';
-import {
-  canPackEntries,
-  countRegisters,
-  MAX_ENTRIES_BYTES,
-  omitsValue,
-  PackedEntries,
-  packEntries,
-  packedEntriesBytes,
-  unpackEntries,
-} from './packed-entries.ts';
+import { packedContextBytes, packedContextHash, unpackContext } from './packed-context.ts';
+import { countRegisters, omitsValue, PackedEntries, packedEntriesBytes, unpackEntries } from './packed-entries.ts';
 import { plainEntryAt, ReplacedValue } from './plain-entry.ts';
-import { simplify } from './simple-forms.ts';
 import { MAX_RECORD_BYTES, type RecordAddress, Slab } from './slab.ts';
-import { COUNTED, COUNTED_EXPIRES, COUNTER, RAW, StoredKey } from './stored-key.ts';
+import { COUNTED, COUNTED_EXPIRES, COUNTER, RAW } from './stored-key.ts';
 import { SLOT_BITS, SLOT_MASK } from './timing-wheel.ts';
 import type { LazyEntries } from './undo-log.ts';
 
@@ -91,7 +69,7 @@ export const HAS_ENTRIES = 1 << 28;
 /** Flag: the key may have writes that can still be rolled back, whose undo records are in `packed-undo`. */
 export const HAS_UNDO_RECORDS = 1 << 30;
 /** The flags that describe a record and not its key. An object never has them. */
-const RECORD_FLAGS = DEAD | LISTED | UNLISTED | COLLECTION | HAS_CONTEXT | HAS_ENTRIES | HAS_UNDO_RECORDS;
+export const RECORD_FLAGS = DEAD | LISTED | UNLISTED | COLLECTION | HAS_CONTEXT | HAS_ENTRIES | HAS_UNDO_RECORDS;
 
 /**
  * The index of the key's hash among the 32-bit words of a record's header. The next constants index the other words. A
@@ -129,9 +107,6 @@ export const PLACE_BYTES = 28;
 
 const TWO_32 = 4294967296;
 
-/** A reusable buffer in which a string's value, causal context and entries are assembled for packing. */
-const scratch = ByteWriter.scratch();
-
 /** Returns true if a string key with a name and a value of these lengths fits into a record. */
 export function isPackable(keyBytes: number, valueBytes: number): boolean {
   return (
@@ -141,42 +116,6 @@ export function isPackable(keyBytes: number, valueBytes: number): boolean {
 
 function deadlineBytes(flags: number): number {
   return flags & COUNTED_EXPIRES ? DEADLINE_BYTES : 0;
-}
-
-/** Returns true if the object's type, size and CRDT state allow it to be stored as a packed record. */
-export function canPack(o: StoredKey): boolean {
-  if (MAX_KEY_BYTES.isExceededBy(o.key.length)) return false;
-  if (o.state !== null && o.type !== STRING) return canPackCollection(o);
-  // An object is edited in place, but each edit of a record copies the whole value.
-  if (o.size() > CHUNK_BYTES && isEdited(o.state)) return false;
-  if (o.state !== null)
-    return isPackable(o.key.length, o.size() + MAX_CONTEXT_BYTES + MAX_ENTRIES_BYTES.usual) && canPackEntries(o.state);
-  return (
-    (o.olderContext === null || !MAX_STRING_INTERVALS.isReachedBy(o.olderContext.size)) &&
-    o.bytes === null &&
-    o.type === STRING &&
-    o.to > 0 &&
-    typeof o.value === (o.flags & COUNTER ? 'number' : 'string') &&
-    isPackable(o.key.length, o.size() + (o.olderContext === null ? 0 : MAX_CONTEXT_BYTES))
-  );
-}
-
-/** Returns true if the object is a string whose record must store CRDT entries (`packed-entries`) besides the value. */
-function needsEntries(o: StoredKey): boolean {
-  return o.state !== null ? o.type === STRING : o.olderContext !== null && (o.flags & COUNTER) !== 0;
-}
-
-/**
- * Encodes a string's value followed by its causal context and, if needed, its entries. Returns null if the value alone
- * is enough, because the context is a single interval that fits into the record's header.
- */
-function withContext(o: StoredKey, value: string): ByteWriter | null {
-  if (o.olderContext === null && o.state === null) return null;
-  scratch.clear();
-  scratch.rawStr(value);
-  packContext(scratch, o.context());
-  if (needsEntries(o)) packEntries(scratch, [...o.toState().entries()]);
-  return scratch;
 }
 
 /** The place of a packed string's context, which its entries follow. */
@@ -403,6 +342,10 @@ export class PackedRecords {
     return this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE];
   }
 
+  protected setValueBytes(address: RecordAddress, bytes: number): void {
+    this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = bytes;
+  }
+
   valueEnd(address: RecordAddress): number {
     return this.valueStart(address) + this.valueBytes(address);
   }
@@ -412,7 +355,7 @@ export class PackedRecords {
    * string's value and its packed context in one piece.
    */
   splitOffContext(address: RecordAddress, valueBytes: number): void {
-    this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = valueBytes;
+    this.setValueBytes(address, valueBytes);
     this.setFlags(address, this.flags(address) | HAS_CONTEXT);
   }
 
@@ -421,7 +364,7 @@ export class PackedRecords {
     return this.slab.room(address) + PLACE_BYTES;
   }
 
-  // ------------------------------------------------------------------ creating, converting and freeing records
+  // ------------------------------------------------------------------ creating and freeing records
 
   /**
    * Creates a record for the key buf[start, end), with room for a value of `valueBytes` bytes. The caller must set the
@@ -443,7 +386,7 @@ export class PackedRecords {
     return address;
   }
 
-  private blank(db: number, slot: number, keyBytes: number, valueBytes: number, flags: number): number {
+  protected blank(db: number, slot: number, keyBytes: number, valueBytes: number, flags: number): number {
     const address = this.slab.allocate(HEADER_BYTES + keyBytes + deadlineBytes(flags) + valueBytes);
     const w = this.slab.words[Slab.chunk(address)];
     const at = Slab.word(address);
@@ -465,7 +408,7 @@ export class PackedRecords {
    * Sets the expiry time of a record that has room for it. The value must be set afterwards, because adding or removing
    * an expiry time shifts the value's offset.
    */
-  private setDeadline(address: RecordAddress, deadline: number): void {
+  protected setDeadline(address: RecordAddress, deadline: number): void {
     const flags = this.flags(address) & ~COUNTED_EXPIRES;
     this.setFlags(address, deadline === 0 ? flags : flags | COUNTED_EXPIRES);
     if (deadline !== 0) putF64(this.bytes(address), this.keyEnd(address), deadline);
@@ -485,95 +428,6 @@ export class PackedRecords {
     if (deadline !== 0 || this.flags(address) & COUNTED_EXPIRES) this.setDeadline(address, deadline);
     this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = end - start;
     copyBytes(this.bytes(address), this.valueStart(address), buf, start, end);
-  }
-
-  /** Creates a record with the object's whole content, and returns its address. `canPack(o)` must be true. */
-  pack(o: StoredKey): RecordAddress {
-    const context = o.type === STRING ? null : o.state!.context;
-    const latest = context?.tos.indexOf(context.highest()) ?? 0;
-    const flags =
-      (o.flags & ~COUNTED_EXPIRES) | (o.deadline === 0 ? 0 : COUNTED_EXPIRES) | (context === null ? 0 : COLLECTION);
-    // A counter is stored as decimal text, so that reads can treat it like any other string.
-    const value = context === null ? o.text() : '';
-    const bytes = context === null ? withContext(o, value) : packCollection(o, latest);
-    const abridged = needsEntries(o) ? abridgeTail(bytes!, value.length, o.deadline) : null;
-    const length = bytes?.pos ?? value.length;
-    const address = this.blank(o.db, o.slot, o.key.length, length, flags);
-    const memory = this.bytes(address);
-    memory.latin1Write(o.key, Slab.byte(address) + HEADER_BYTES);
-    if (bytes !== null) this.setValue(address, o.deadline, bytes.buf, 0, length);
-    else {
-      if (o.deadline !== 0) this.setDeadline(address, o.deadline);
-      memory.latin1Write(value, this.valueStart(address));
-      this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = length;
-    }
-    if (context === null && bytes !== null) this.splitOffContext(address, value.length);
-    if (needsEntries(o)) this.splitOffEntries(address, value.length, abridged);
-    else if (context === null) this.setTimestamps(address, o.actor, o.from, o.to);
-    else this.setTimestamps(address, context.actors[latest], context.froms[latest], context.tos[latest]);
-    this.setTerm(address, o.term);
-    this.setUsed(address, o.used);
-    this.setMark(address, o.wheelMark);
-    return address;
-  }
-
-  /**
-   * Returns an object with the record's metadata and an empty value. This saves decoding the value of a key that is
-   * about to be removed.
-   */
-  toEmptyObject(address: RecordAddress): StoredKey {
-    const o = this.objectOfHeader(address);
-    o.type = STRING;
-    o.value = '';
-    o.actor = this.actor(address);
-    o.from = this.from(address);
-    o.to = this.to(address);
-    o.flags &= ~COUNTER;
-    return o;
-  }
-
-  /** Returns a new object with the fields that every key has, whatever its type and value. */
-  private objectOfHeader(address: RecordAddress): StoredKey {
-    const o = new StoredKey(this.key(address), this.slot(address), this.db(address));
-    o.deadline = this.deadline(address);
-    o.term = this.term(address);
-    o.flags = this.flags(address) & ~RECORD_FLAGS;
-    o.used = this.used(address);
-    o.wheelMark = this.mark(address);
-    return o;
-  }
-
-  /** Decodes a record into a new object. The record is not changed, and the object is not added to any shard. */
-  toObject(address: RecordAddress): StoredKey {
-    const o = this.objectOfHeader(address);
-    const start = this.valueStart(address);
-    const end = start + this.valueBytes(address);
-    const flags = this.flags(address);
-    if (flags & COLLECTION) {
-      o.type = this.type(address);
-      o.state = unpackCollection(this.bytes(address), start, end, this.context(address), this.deadline(address));
-    } else if (flags & HAS_ENTRIES) {
-      o.type = STRING;
-      o.value = textOf(this.bytes(address), start, end);
-      const tail = this.tail(address);
-      o.state = unpackEntries(tail.buf, entriesAt(tail), this.context(address), o.value);
-      // The object of an edited string holds its value in `bytes`, as after `refreshView`.
-      if (isEdited(o.state)) {
-        o.bytes = Buffer.alloc(end - start);
-        o.length = copyBytes(o.bytes, 0, this.bytes(address), start, end);
-        o.value = null;
-      }
-    } else {
-      o.type = STRING;
-      const text = textOf(this.bytes(address), start, end);
-      o.value = flags & COUNTER ? Number(text) : text;
-      o.actor = this.actor(address);
-      o.from = this.from(address);
-      o.to = this.to(address);
-      if (flags & HAS_CONTEXT) o.olderContext = this.context(address).without(Context.of(o.actor, o.from, o.to));
-    }
-    if (flags & HAS_ENTRIES) simplify(o, o.state!);
-    return o;
   }
 
   /** Returns a copy of the key's CRDT entries, which the undo log keeps in order to undo their removal. */

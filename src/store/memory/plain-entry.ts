@@ -6,11 +6,14 @@ import { ByteReader, textOf } from '../../base/bytes.ts';
 import { Entry } from '../../crdt/core/entry.ts';
 import { REGISTER } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
-import type { PackedRecords } from './packed-records.ts';
 import type { RecordAddress } from './slab.ts';
 import { COUNTER } from './stored-key.ts';
 import { arenaFor } from './undo-arena.ts';
 import type { LazyEntries } from './undo-log.ts';
+
+/** The part of `PackedRecords` that reads a plain string. */
+type Records = Record<NumericField, (address: RecordAddress) => number> & { bytes(address: RecordAddress): Buffer };
+type NumericField = 'flags' | 'actor' | 'from' | 'to' | 'deadline' | 'valueStart' | 'valueEnd' | 'valueBytes';
 
 /** The size in bytes of the three numbers that precede the copied value. */
 const NUMBERS_BYTES = 24;
@@ -22,7 +25,7 @@ function entryOf(isCounter: boolean, actor: number, from: number, to: number, de
 }
 
 /** Returns the entry of a string record without HAS_ENTRIES. */
-export function plainEntryAt(packed: PackedRecords, at: RecordAddress): Entry {
+export function plainEntryAt(packed: Records, at: RecordAddress): Entry {
   const text = textOf(packed.bytes(at), packed.valueStart(at), packed.valueEnd(at));
   const isCounter = (packed.flags(at) & COUNTER) !== 0;
   return entryOf(isCounter, packed.actor(at), packed.from(at), packed.to(at), packed.deadline(at), text);
@@ -37,7 +40,7 @@ export class ReplacedValue implements LazyEntries {
   private readonly start: number;
   private readonly end: number;
 
-  constructor(packed: PackedRecords, address: RecordAddress) {
+  constructor(packed: Records, address: RecordAddress) {
     const at = packed.valueStart(address);
     const length = packed.valueBytes(address);
     const w = arenaFor(NUMBERS_BYTES + length);

@@ -358,7 +358,11 @@ class Driver {
       case 'persist': {
         const found = keys.peekForWrite(d, name, slot);
         if (found === null) return;
-        keys.writer.setDeadline(d, found, o.op === 'persist' ? 0 : keys.scope.now + (o.op === 'soon' ? SOON_MS : 1e9));
+        keys.wholeKeys.setDeadline(
+          d,
+          found,
+          o.op === 'persist' ? 0 : keys.scope.now + (o.op === 'soon' ? SOON_MS : 1e9),
+        );
         // A single node rewrites a plain value together with its new expiry time. A counter keeps its run.
         const seen = this.model.get(id)!;
         if (seen.countedFrom === 0 && keys.isSoleMember) seen.writtenAt = this.store.hlc.current();

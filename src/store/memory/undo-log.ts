@@ -49,7 +49,7 @@ export interface ChangedKey {
 }
 
 /**
- * The entries that an in-place edit of a packed collection (`store/write/in-place-edits`) removed and added. They are
+ * The entries that an in-place edit of a packed collection (`store/in-place/in-place-edits`) removed and added. They are
  * kept as bytes and decoded only when needed.
  */
 export class EditedBytes implements LazyEntries {
@@ -115,7 +115,7 @@ export class UndoRecord {
   private writtenFields: readonly string[] = NOTHING;
   /** Further items that the write added in bulk. The `fields` getter lists their fields on first use. */
   bulk: BulkItems | undefined = undefined;
-  /** The bytes of an in-place edit (`store/write/in-place-edits`). The `fields` getter decodes them on first use. */
+  /** The bytes of an in-place edit (`store/in-place/in-place-edits`). The `fields` getter decodes them on first use. */
   bytes: EditedBytes | undefined = undefined;
   private displacedEntries: readonly Entry[] | LazyEntries = NOTHING;
   /** True if the write replaced the key's whole content. */

@@ -9,8 +9,8 @@ import { type Arguments, REMOVED_ITEM } from '../../crdt/collections/argv-fields
 import type { Addition } from '../../crdt/core/event.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { LIST } from '../../crdt/core/kinds.ts';
+import type { InPlaceEdits } from '../in-place/in-place-edits.ts';
 import { ITEM_BYTES } from '../memory/stored-key.ts';
-import type { InPlaceEdits } from './in-place-edits.ts';
 
 /** `mayInclude` compares at most this many items. With more items it assumes a match. */
 const MAX_COMPARED_ITEMS = tunable('compared-items', 32, 1);

@@ -203,7 +203,7 @@ class World {
           const found = await this.run(() => {
             const x = keys.peekForWrite(db, name, slotOf(name));
             if (x !== null && o.op === 'del') keys.writer.remove(db, x);
-            else if (x !== null) keys.writer.setDeadline(db, x, deadline);
+            else if (x !== null) keys.wholeKeys.setDeadline(db, x, deadline);
             return x !== null;
           });
           this.fallDue(name);
@@ -217,7 +217,7 @@ class World {
         const found = await this.run(() => {
           const x = keys.peek(db, from);
           keys.objectOf(db, to, slotOf(to));
-          if (x !== null) keys.writer.copyTo(x, db, to, slotOf(to));
+          if (x !== null) keys.wholeKeys.copyTo(x, db, to, slotOf(to));
           return x !== null;
         });
         this.fallDue(from);

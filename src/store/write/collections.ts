@@ -34,9 +34,9 @@ import { writerOf } from '../keyspace/item-records.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import { type ItemIncrement, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
+import type { KeysWithEvents } from './general-path.ts';
 import { checkResult } from './key-size-limit.ts';
 import { type GroupProgress, keepLate, lateSetsOf, progressOf } from './late-entries.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /**
  * Returns a collection's items for reading, or null if the key is missing or expired. Counts a keyspace hit or miss.
@@ -44,7 +44,7 @@ import type { WritableKeyspace } from './writable-keyspace.ts';
  * @param other A second type that is also accepted.
  */
 export function readItems(
-  keys: WritableKeyspace,
+  keys: KeysWithEvents,
   db: Database,
   key: string,
   slot: number,
@@ -75,7 +75,7 @@ export interface ItemLookup {
  * is valid until the next write. Returns null, and counts neither a hit nor a miss, for any other key.
  */
 export function itemsInPlace(
-  keys: WritableKeyspace,
+  keys: KeysWithEvents,
   db: Database,
   { buf, offsets }: Arguments,
   i: number,
@@ -93,7 +93,7 @@ export function itemsInPlace(
  * `readItems`, it does not copy a small collection, so the result is valid only until the next write.
  */
 export function lookUp(
-  keys: WritableKeyspace,
+  keys: KeysWithEvents,
   db: Database,
   argv: Arguments,
   i: number,
@@ -129,7 +129,7 @@ export function refOf(e: Entry): EntryRef {
 }
 
 /** Sets the expiry time of a live collection. A `deadline` of 0 removes the expiry time. */
-export function setCollectionDeadline(keys: WritableKeyspace, db: Database, o: StoredKey, deadline: number): void {
+export function setCollectionDeadline(keys: KeysWithEvents, db: Database, o: StoredKey, deadline: number): void {
   const { type } = o;
   const state = o.state!;
   const removes = headsAndStrangers(state, type).map(refOf);
@@ -168,7 +168,7 @@ export function headsAndStrangers(state: KeyState, type: number): Entry[] {
  * @param changed The collection as it will be after the event. `wasLarge` is its encoding before the event.
  */
 export function settleHead(
-  keys: WritableKeyspace,
+  keys: KeysWithEvents,
   state: KeyState,
   changed: { type: number; size: number; isLarge: boolean; wasLarge: boolean },
   removes: EntryRef[],
@@ -236,7 +236,7 @@ function dueFields(
  * Removes the fields of a hash that had expired by the time `until`. Removing the last field deletes the key. One call
  * removes at most `EXPIRE_ROUND_FIELDS` fields, and leaves the rest for the next call.
  */
-export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey, until: number): void {
+export function expireFields(keys: KeysWithEvents, db: Database, o: StoredKey, until: number): void {
   const deadlines = o.fieldDeadlines;
   if (deadlines === null || firstDue(deadlines) > until) return;
   const { fields, removes } = dueFields(o, until, (due) => EXPIRE_ROUND_FIELDS.isReachedBy(due));
@@ -258,7 +258,7 @@ export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey,
  * @returns False if nothing was subtracted. The caller then removes the entry that the event added, if it still exists.
  */
 export function undoItemIncrement(
-  keys: WritableKeyspace,
+  keys: KeysWithEvents,
   db: Database,
   o: StoredKey,
   change: UndoRecord,
@@ -312,7 +312,7 @@ export interface CollectionValue {
 
 /** Replaces whatever the key holds with the collection `whole`, by an event with the timestamp `to`. */
 export function replaceCollection(
-  keys: WritableKeyspace,
+  keys: KeysWithEvents,
   db: Database,
   o: StoredKey,
   whole: CollectionValue,
@@ -330,7 +330,7 @@ export function replaceCollection(
 }
 
 export function overwriteWithItems(
-  keys: WritableKeyspace,
+  keys: KeysWithEvents,
   db: Database,
   o: StoredKey,
   others: Addition[],
@@ -352,7 +352,7 @@ const unfinishedCopies = new WeakMap<Items, SlicedCopy>();
  *   copied.
  */
 export function copyCollection(
-  keys: WritableKeyspace,
+  keys: KeysWithEvents,
   source: StoredKey,
   db: Database,
   target: StoredKey,

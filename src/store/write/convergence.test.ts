@@ -21,9 +21,9 @@ import { VirtualTime } from '../../sim/world/time.ts';
 import { decodeSimple, encodeObject } from '../disk/rows.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { eventOf, readRecord } from '../journal/records.ts';
+import { RECENT_REMOTE_CHANGES } from '../keyspace/remote-changes.ts';
 import { StoredKey } from '../memory/stored-key.ts';
 import type { Store } from '../store.ts';
-import { RECENT_REMOTE_CHANGES } from './remote-events.ts';
 
 const SLOT = slotOf('k');
 
@@ -286,7 +286,7 @@ scaledTest('in whatever order a flush and the writes around it come, all replica
         } else if (o.op === 'set') keys.strings.set(db, found, 'k', SLOT, '5', 0);
         else if (o.op === 'append') keys.strings.patch(db, 'k', SLOT, live ? found.size() : 0, '1');
         else if (!live) continue;
-        else if (o.op === 'expire') keys.writer.setDeadline(db, found, 4e12);
+        else if (o.op === 'expire') keys.wholeKeys.setDeadline(db, found, 4e12);
         else keys.writer.remove(db, found);
         spread(node);
       }
@@ -344,20 +344,20 @@ test('recent remote changes are known by slot, and older ones only by their rang
     for (const event of a.collect()) keys.remoteEvents.replay(keys.databases[0], key, event);
   };
   const told: number[] = [];
-  keys.remoteEvents.onRemoteChange = (slot) => told.push(slot);
+  keys.remoteChanges.onChange = (slot) => told.push(slot);
   give('k');
-  const then = keys.remoteEvents.remoteChangeCount;
+  const then = keys.remoteChanges.count;
   give(near[0]);
   give(far);
   assert.deepEqual(told, [SLOT, slotOf(near[0]), slotOf(far)]);
-  const since = (key: string, n: number) => keys.remoteEvents.hadRemoteChange(slotOf(key), n);
+  const since = (key: string, n: number) => keys.remoteChanges.had(slotOf(key), n);
   assert.deepEqual([since('k', then - 1), since('k', then)], [true, false]);
-  assert.deepEqual([since(near[0], then), since(near[0], keys.remoteEvents.remoteChangeCount)], [true, false]);
+  assert.deepEqual([since(near[0], then), since(near[0], keys.remoteChanges.count)], [true, false]);
   assert.ok(!since(near[1], then));
   assert.ok(since(far, then));
-  const before = keys.remoteEvents.remoteChangeCount;
+  const before = keys.remoteChanges.count;
   for (let i = 0; i < RECENT_REMOTE_CHANGES.value; i++) give(far);
-  assert.equal(keys.remoteEvents.remoteChangeCount, before + RECENT_REMOTE_CHANGES.value);
+  assert.equal(keys.remoteChanges.count, before + RECENT_REMOTE_CHANGES.value);
   assert.ok(!since(near[1], before) && since(far, before));
   assert.ok(since(near[1], then), 'it might have been this one');
   assert.ok(!since(near[1], then + 1), 'nothing of the stretch');

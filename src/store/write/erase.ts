@@ -22,12 +22,12 @@ import { LARGE_BYTES } from '../../crdt/core/recent-events.ts';
 import { dropBelowFloor, isVoid } from '../../crdt/flush-floor.ts';
 import { runField, sumPayload, sumText } from '../../crdt/state/counter.ts';
 import { copyEntry, type Erasure, KeyState } from '../../crdt/state/state.ts';
+import type { EditableKeyspace } from '../in-place/editable-keyspace.ts';
 import { recordErasure, recordForget, recordState } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { expandToState, refreshView } from '../memory/simple-forms.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /** What happens to the dots of rolled-back writes. The header of this file describes both modes. */
 type RollbackMode = 'erase' | 'drop';
@@ -43,7 +43,7 @@ const NO_PREVIOUS_STEP = 0;
  * rollback on disk, because a crash before that would revive the writes.
  * @param writes The undo records of the writes, the latest first. Their key must be entirely in memory.
  */
-export function erase(keys: WritableKeyspace, writes: readonly UndoRecord[], mode: RollbackMode = 'erase'): boolean {
+export function erase(keys: EditableKeyspace, writes: readonly UndoRecord[], mode: RollbackMode = 'erase'): boolean {
   const { key, slot } = writes[0].o;
   const db = keys.databases[writes[0].o.db];
   // A flush has left nothing of the writes up to its floor, not even their dots.
@@ -104,7 +104,7 @@ export function erase(keys: WritableKeyspace, writes: readonly UndoRecord[], mod
  * the records of these writes out of the journal and the outbox.
  * @param writes The undo records of the writes, the latest first. The leaves that they have used must be in memory.
  */
-export function rewind(keys: WritableKeyspace, writes: readonly UndoRecord[]): void {
+export function rewind(keys: EditableKeyspace, writes: readonly UndoRecord[]): void {
   const { key, slot } = writes[0].o;
   const db = keys.databases[writes[0].o.db];
   const changes = writes.filter((change) => change.to > db.floor);
@@ -133,7 +133,7 @@ export function changesByKey(commands: readonly (UndoRecord | null)[]): UndoReco
 }
 
 /** Repeats a rollback from its journal record, unless a flush has since deleted all the writes that it concerns. */
-export function replayErasure(keys: WritableKeyspace, db: Database, key: string, erasure: Erasure): void {
+export function replayErasure(keys: EditableKeyspace, db: Database, key: string, erasure: Erasure): void {
   dropBelowFloor(erasure.remainder, db.floor);
   if (erasure.seen.highest() <= db.floor) return;
   const storedKey = keys.ensureObject(db, key, keys.groups.slotOf(key));
@@ -221,10 +221,10 @@ function dotsSince(changes: readonly UndoRecord[], actor: number): Context {
  * Returns true if the undo records list every entry that the rollback removes. Only then can the journal store the
  * rollback as a short erasure record in place of the key's whole state.
  */
-function listsEveryRemovedEntry(keys: WritableKeyspace, changes: readonly UndoRecord[], dropsDots: boolean): boolean {
+function listsEveryRemovedEntry(keys: EditableKeyspace, changes: readonly UndoRecord[], dropsDots: boolean): boolean {
   if (changes.some((change) => change.covers !== null || isIncrement(change))) return false;
   // A later write without an undo record, such as an expiry, would lose its dot together with the dropped writes.
-  const mayDropUnrecordedWrite = dropsDots && keys.writer.lastUnrecordedTimestamp > changes.at(-1)!.to;
+  const mayDropUnrecordedWrite = dropsDots && keys.ownEvents.lastUnrecordedTimestamp > changes.at(-1)!.to;
   return !mayDropUnrecordedWrite;
 }
 

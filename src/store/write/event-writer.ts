@@ -1,7 +1,7 @@
 /**
  * The general write path for this node's commands. Every write is an *event* on one key: a dot, the entries that the
- * write adds, and the entries that it removes (docs/internals/CAUSALITY.md). This file builds events for overwrites,
- * deletions, expiry times and copies. Simple writes to strings take a faster path that builds no event object
+ * write adds, and the entries that it removes (docs/internals/CAUSALITY.md). This file builds events for overwrites
+ * and deletions. Simple writes to strings take a faster path that builds no event object
  * (`strings.ts`).
  *
  * Each event is applied to the key and recorded in the journal in one synchronous step, so replaying the journal gives
@@ -16,35 +16,28 @@ import { bytesOfText } from '../../base/bytes.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Context } from '../../causality/context.ts';
-import type { BulkItems, BulkRemovals } from '../../crdt/core/bulk-items.ts';
+import type { BulkItems } from '../../crdt/core/bulk-items.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
-import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
-import { ANNOUNCED, DEADLINE, FOUND, HASH, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import type { Addition, KeyEvent } from '../../crdt/core/event.ts';
+import { ANNOUNCED, DEADLINE, FOUND, HASH, NONE, REGISTER } from '../../crdt/core/kinds.ts';
 import { eventAboveFloor } from '../../crdt/flush-floor.ts';
 import { recordsForOverwrite, runStart } from '../../crdt/state/counter.ts';
 import { DisplacedEntries } from '../../crdt/state/displaced.ts';
-import { askedDeadline, foundDeadline, valueName } from '../../crdt/state/key-deadline.ts';
+import { foundDeadline } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
-import { endsOf, isSiblingLive, liveSiblings, shownSibling } from '../../crdt/strings/register.ts';
+import { isSiblingLive } from '../../crdt/strings/register.ts';
 import { recordEvent, recordState, recordStep } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { recordsOfAllItems } from '../keyspace/item-records.ts';
-import { COLLECTION, HAS_UNDO_RECORDS } from '../memory/packed-records.ts';
+import { HAS_UNDO_RECORDS } from '../memory/packed-records.ts';
 import { expandToState, refreshView } from '../memory/simple-forms.ts';
 import type { RecordAddress } from '../memory/slab.ts';
-import { CHECKPOINTING, COUNTER, DIRTY, RAW, ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';
+import { CHECKPOINTING, COUNTER, DIRTY, ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';
 import type { LazyEntries } from '../memory/undo-log.ts';
-import {
-  copyCollection,
-  countExpiredFields,
-  deadlineOf,
-  namesOfExpiredFields,
-  refOf,
-  setCollectionDeadline,
-} from './collections.ts';
+import { countExpiredFields, deadlineOf, namesOfExpiredFields, refOf } from './collections.ts';
 import { earlyDeadlines } from './early-deadlines.ts';
+import type { EventParts, GeneralPath, KeysWithEvents } from './general-path.ts';
 import { keepsBytes } from './string-edits.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /**
  * For this many seconds after any WATCH, a deleted key keeps a tombstone in memory, at least until the next checkpoint,
@@ -52,75 +45,24 @@ import type { WritableKeyspace } from './writable-keyspace.ts';
  */
 const WATCH_SECONDS = 60;
 
-export class EventWriter {
-  /**
-   * The timestamp of the latest event that got no undo record although its key had undo records, such as an expiry.
-   * `erase` uses it to tell whether the undo records may have missed a write.
-   */
-  lastUnrecordedTimestamp = 0;
-  private readonly keys: WritableKeyspace;
+export class EventWriter implements GeneralPath {
+  private readonly keys: KeysWithEvents;
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: KeysWithEvents) {
     this.keys = keys;
-  }
-
-  /**
-   * Returns the `from` of a new event with the timestamp `to`. That is `previous`, this node's last write to the key,
-   * if the new event may follow it. Otherwise it is `to - 1`, which leaves a gap in the key's context.
-   */
-  chainFrom(previous: number, to: number): number {
-    const { keys } = this;
-    return previous > 0 && keys.canFollow(keys.actor, previous) ? previous : to - 1;
-  }
-
-  /**
-   * Queues the next journal record for replication, together with its basis: the key's context before the write.
-   * Replicas compare the basis with their own context. Only a conditional write needs the whole context.
-   */
-  noteBasis(slot: number, o: StoredKey): void {
-    const { outbox, scope, journal } = this.keys;
-    outbox?.add(slot, o.contextHash(), scope.isConditional ? o.context() : null, journal);
-  }
-
-  /** Queues the next journal record like `noteBasis`, for a packed key. */
-  noteRecordBasis(address: RecordAddress): void {
-    const { outbox, scope, journal, packed } = this.keys;
-    if (outbox === null) return;
-    const context = scope.isConditional ? packed.context(address) : null;
-    outbox.add(packed.slot(address), packed.contextHash(address), context, journal);
   }
 
   /**
    * Builds an event from `make`, applies it to the key, and records it in the journal. If the key is only partly in
    * memory, this may throw MISS before anything has changed.
-   * @param make What the event removes and adds. `shows` is true if the key's cached type, value and deadline need no
-   *   refresh. `isStep` is true if the event is an integer increment and the key has seen only this node's current
-   *   series of increments, so that a compact journal record is enough. `recordsState` is true if the journal gets
-   *   the resulting state in place of the event (`removal-room.ts`).
    * @param shown The string's new value, if the caller knows it.
    */
-  commit(
-    db: Database,
-    o: StoredKey,
-    make: {
-      covers?: Context | null;
-      gone?: EntryRef[];
-      removes?: EntryRef[];
-      removals?: BulkRemovals;
-      adds?: Addition[];
-      bulk?: BulkItems;
-      shows?: boolean;
-      isStep?: boolean;
-      recordsState?: boolean;
-    },
-    to = this.keys.clock.next(),
-    shown: string | null = null,
-  ): void {
+  commit(db: Database, o: StoredKey, make: EventParts, to = this.keys.clock.next(), shown: string | null = null): void {
     const { keys } = this;
     const s = expandToState(o);
     const made: KeyEvent = {
       actor: keys.actor,
-      from: this.chainFrom(s.context.highestOf(keys.actor), to),
+      from: keys.ownEvents.chainFrom(s.context.highestOf(keys.actor), to),
       to,
       covers: make.covers ?? null,
       coversGone: make.gone ?? [],
@@ -136,7 +78,7 @@ export class EventWriter {
     if (s.absent !== null && (keys.undoLog.isRecording || !event.covers?.covers(s.context)))
       keys.partialKeys.requireLeaves(o, event);
     if (make.isStep) keys.outbox?.add(o.slot, -1, null, keys.journal);
-    else this.noteBasis(o.slot, o);
+    else keys.ownEvents.noteBasis(o.slot, o);
     keys.scope.lastInterval.from = event.from;
     keys.scope.lastInterval.to = to;
     const hasSameBytes = keepsBytes(o, s, event);
@@ -161,7 +103,7 @@ export class EventWriter {
     const { keys } = this;
     const { covers } = event;
     if (!keys.undoLog.isRecording) {
-      if (o.changes !== null) this.lastUnrecordedTimestamp = event.to;
+      if (o.changes !== null) keys.ownEvents.lastUnrecordedTimestamp = event.to;
       if (o.changes !== null && covers !== null)
         keys.undoLog.dropDisplaced(o, keys.actor, (e) => covers.has(e.actor, e.hlc));
       return s.apply(event, keys.outbox !== null);
@@ -240,8 +182,8 @@ export class EventWriter {
       return;
     }
     if (o.hasOneInterval && keys.canFollow(o.actor, o.to) && (keys.isSoleMember || (o.flags & COUNTER) === 0)) {
-      const displaced = content ?? keys.strings.displacedBy(o);
-      this.noteBasis(o.slot, o);
+      const displaced = content ?? keys.ownEvents.displacedBy(o);
+      keys.ownEvents.noteBasis(o.slot, o);
       const from = o.to;
       o.to = this.recordRemoval(db, o.key, o.from, from);
       o.type = NONE;
@@ -259,14 +201,14 @@ export class EventWriter {
    * Turns a string's early deadlines into found ones, before a command that deletes the string or sets its deadline.
    * They then yield to that command and to a new key, but still apply to their own values when those arrive.
    */
-  private overruleEarlyDeadlines(db: Database, o: StoredKey): void {
+  overruleEarlyDeadlines(db: Database, o: StoredKey): void {
     for (const e of earlyDeadlines(this.keys, o))
       if (e.field === DEADLINE && e.data !== FOUND)
         this.commit(db, o, { removes: [refOf(e)], adds: [foundDeadline(e.num, e.aux)] });
   }
 
   /** Returns the entries with a string's deadlines that a write may replace: those that are not early. */
-  private replaceableDeadlines(o: StoredKey): Entry[] {
+  replaceableDeadlines(o: StoredKey): Entry[] {
     const early = earlyDeadlines(this.keys, o);
     return o.state!.siblings(DEADLINE).filter((e) => !early.includes(e));
   }
@@ -348,7 +290,8 @@ export class EventWriter {
   announceExpiry(db: Database, o: StoredKey): boolean {
     const { keys } = this;
     const deadline = deadlineOf(o);
-    if (deadline === 0 || deadline > keys.expiredUpTo(o.slot) || keys.isLive(o) || this.isAnnounced(o)) return false;
+    if (deadline === 0 || deadline > keys.removals.expiredUpTo(o.slot) || keys.isLive(o) || this.isAnnounced(o))
+      return false;
     const removes = o.state?.siblings(ANNOUNCED).map(refOf) ?? [];
     const before = o.contextHash();
     keys.scope.isExpiring = true;
@@ -493,77 +436,5 @@ export class EventWriter {
     this.remove(db, o);
     keys.stats.evicted++;
     keys.listener.notify?.(db, 'evicted', o.key, 'e');
-  }
-
-  /**
-   * Sets the deadline of a packed key, like `setDeadline`. Returns false, with nothing changed, if the key must be
-   * unpacked first.
-   */
-  setRecordDeadline(db: Database, address: RecordAddress, deadline: number): boolean {
-    const { keys } = this;
-    const { packed, edits } = keys;
-    if ((packed.flags(address) & COLLECTION) === 0) return keys.strings.setRecordDeadline(db, address, deadline);
-    if (!keys.isEditable(address) || (deadline === 0 && keys.writesChanges)) return false;
-    edits.setKey(packed.bytes(address), packed.keyStart(address), packed.keyEnd(address));
-    edits.begin(
-      db,
-      packed.slot(address),
-      address,
-      packed.type(address),
-      keys.clock.next(),
-      packed.hasOutgrown(address),
-      deadline,
-    );
-    return edits.done();
-  }
-
-  /** Sets the expiry time of a live key, in wall-clock ms. A `deadline` of 0 removes the expiry time. */
-  setDeadline(db: Database, o: StoredKey, deadline: number): void {
-    const { keys } = this;
-    if (o.type !== STRING) {
-      setCollectionDeadline(keys, db, o, deadline);
-      return;
-    }
-    // A single node writes the value again with the new deadline, so that the key needs no full `KeyState`.
-    if (keys.isSoleMember && o.state === null && (o.flags & COUNTER) === 0) {
-      const raw = o.flags & RAW;
-      keys.strings.set(db, o, o.key, o.slot, o.text(), deadline);
-      o.flags |= raw;
-      return;
-    }
-    const s = expandToState(o);
-    const register = shownSibling(s, keys.scope.now);
-    // Remove the siblings that have expired, so that the new deadline does not revive them.
-    const expired = s.siblings(REGISTER).filter((e) => e !== register && !isSiblingLive(s, e, keys.scope.now));
-    this.overruleEarlyDeadlines(db, o);
-    const removes = [...expired, ...this.replaceableDeadlines(o)].map(refOf);
-    this.commit(db, o, { removes, adds: [askedDeadline(deadline, valueName(s, register))] });
-  }
-
-  /**
-   * Copies `source`, including its siblings, to `key` in `targetDb`, and replaces whatever that key held.
-   * @param mayWait If true, a large collection is copied in slices, and this method throws MISS until most of it is
-   *   copied.
-   */
-  copyTo(source: StoredKey, targetDb: Database, key: string, slot: number, mayWait = false): void {
-    const { keys } = this;
-    const old = keys.objectOf(targetDb, key, slot);
-    if (source.type !== STRING) {
-      copyCollection(keys, source, targetDb, old ?? keys.createObject(targetDb, key, slot), mayWait);
-      return;
-    }
-    const siblings = source.state === null ? [] : liveSiblings(source.state, keys.scope.now);
-    // A HyperLogLog shows the union of its siblings, so the combined value is copied and not each sibling.
-    if (siblings.length < 2 || source.text().startsWith('HYLL')) {
-      const copied = keys.strings.set(targetDb, old, key, slot, source.text(), source.deadline);
-      copied.flags |= source.flags & RAW;
-      return;
-    }
-    const list = endsOf(source.state!, siblings)
-      .map((num, i) => ({ data: siblings[i].data, num }))
-      .reverse();
-    const o = keys.strings.set(targetDb, old, key, slot, list[0].data, list[0].num);
-    for (const { data, num } of list.slice(1))
-      this.commit(targetDb, o, { adds: [{ field: REGISTER, data, num, aux: '' }] });
   }
 }

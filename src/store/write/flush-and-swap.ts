@@ -20,7 +20,7 @@ import {
   type StoredKey,
 } from '../memory/stored-key.ts';
 import { FlushSurvivor } from './flush-survivors.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { KeysWithEvents } from './general-path.ts';
 
 export class WholeDatabases {
   /** Called after each swap, which may unblock clients (`server/execution/blocking`). */
@@ -31,9 +31,9 @@ export class WholeDatabases {
   flushesAndSwaps = 0;
   /** The swaps that no checkpoint has stored yet, oldest first, each with the number of its journal batch. */
   private recentSwaps: { batch: number; a: number; b: number }[] = [];
-  private readonly keys: WritableKeyspace;
+  private readonly keys: KeysWithEvents;
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: KeysWithEvents) {
     this.keys = keys;
   }
 

@@ -21,10 +21,10 @@ import type { Database } from '../keyspace/database.ts';
 import { writerOf } from '../keyspace/item-records.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import { deadlineOf } from './collections.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { KeysWithEvents } from './general-path.ts';
 
 export class FlushSurvivor {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: KeysWithEvents;
   private readonly o: StoredKey;
   private readonly deadline: number;
   /** The sums of the increments that must survive the flush: for a string counter, and for a collection's items. */
@@ -32,7 +32,7 @@ export class FlushSurvivor {
   private readonly itemSums: { entry: Entry; sum: string }[] = [];
 
   /** Captures the key's expiry time and surviving increments. Call it before the flush floor is applied to the key. */
-  constructor(keys: WritableKeyspace, o: StoredKey, floor: number) {
+  constructor(keys: KeysWithEvents, o: StoredKey, floor: number) {
     this.keys = keys;
     this.o = o;
     this.deadline = o.type === NONE ? 0 : deadlineOf(o);

@@ -14,7 +14,7 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { KeysWithEvents } from './general-path.ts';
 
 /** The memory in bytes that rewriting an entry takes beside its data, until the write is replicated. */
 const REWRITE_BYTES = 512;
@@ -26,14 +26,14 @@ type LateSets = Map<string, string[]>;
 export type GroupProgress = { name: string; last: StreamId; late: string[] };
 
 /** Returns the progress of a stream's groups. A list of late entries is cut only where `lateSetsOf` refuses it. */
-export function progressOf({ wholeKeyBytes }: WritableKeyspace, stream: Items): GroupProgress[] {
+export function progressOf({ wholeKeyBytes }: KeysWithEvents, stream: Items): GroupProgress[] {
   const lateOf = (group: Group) => group.lateEntries(wholeKeyBytes / REWRITE_BYTES + 1).map(({ field }) => field);
   const groups = indexOfStream(stream).all();
   return groups.map((group) => ({ name: group.name, last: group.last, late: lateOf(group) }));
 }
 
 /** Returns the late entries of all groups. Throws if there is not enough memory to rewrite them. */
-export function lateSetsOf({ wholeKeyBytes }: WritableKeyspace, groups: readonly GroupProgress[]): LateSets {
+export function lateSetsOf({ wholeKeyBytes }: KeysWithEvents, groups: readonly GroupProgress[]): LateSets {
   const waiting = new Map<string, number[]>();
   for (const [i, { late }] of groups.entries()) {
     for (const field of late) if (!waiting.get(field)?.push(i)) waiting.set(field, [i]);
@@ -44,7 +44,7 @@ export function lateSetsOf({ wholeKeyBytes }: WritableKeyspace, groups: readonly
 
 /** Corrects the groups of `copy`, which the write with the timestamp `copiedAt` has just made. */
 export function keepLate(
-  keys: WritableKeyspace,
+  keys: KeysWithEvents,
   db: Database,
   copy: StoredKey,
   groups: readonly GroupProgress[],

@@ -7,77 +7,37 @@
  */
 
 import { breaks } from '../../base/planted-bugs.ts';
-import { tunable } from '../../base/tunable.ts';
 import { type KeyEvent, removalTestOf } from '../../crdt/core/event.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import type { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { dropBelowFloor, eventAboveFloor } from '../../crdt/flush-floor.ts';
 import { joinInto } from '../../crdt/state/join.ts';
 import { copyEntry, KeyState } from '../../crdt/state/state.ts';
-import { SLOTS, STRETCHES, stretchOf } from '../../ring/slots.ts';
+import type { EditableKeyspace } from '../in-place/editable-keyspace.ts';
+import type { PackedCounters } from '../in-place/packed-counters.ts';
 import { type CompactRecord, recordEvent, recordForget, recordState, recordStateBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { COLLECTION, canPack, HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
+import { canPack } from '../memory/packed-objects.ts';
+import { COLLECTION, HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
 import { expandToState, refreshView, setUnknown } from '../memory/simple-forms.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
+import type { EventWriter } from './event-writer.ts';
 import { keepsBytes, showInPlace } from './string-edits.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { StringWriter } from './strings.ts';
 
-/** The slots of this many recent changes from other nodes are remembered. That covers a few ms at peak load. */
-export const RECENT_REMOTE_CHANGES = tunable('recent-remote-changes', 4096, 2);
+type Keys = EditableKeyspace & {
+  readonly writer: EventWriter;
+  readonly strings: StringWriter;
+  readonly counters: PackedCounters;
+};
 
 export class RemoteEvents {
-  /** The number of changes that other nodes' writes have made here. It also serves as their sequence number. */
-  remoteChangeCount = 0;
-  /**
-   * The sequence number of the latest remote change in each stretch (a range of 16 neighbouring slots).
-   * `remoteChangeSlots` is a ring buffer with the exact slots of the most recent changes.
-   */
-  private readonly remoteChangeAt = new Float64Array(STRETCHES);
-  private readonly remoteChangeSlots = new Uint16Array(RECENT_REMOTE_CHANGES.usual);
-  /** The sequence number of each slot's latest change that did not follow from what this node had (`noteMerge`). */
-  private readonly mergeAt = new Float64Array(SLOTS);
-  /** Called with the key's slot just before a write from another node changes a key. */
-  onRemoteChange: ((slot: number) => void) | null = null;
-  private readonly keys: WritableKeyspace;
+  private readonly keys: Keys;
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: Keys) {
     this.keys = keys;
-  }
-
-  /**
-   * Records that another node's write changes a key in `slot`. Call it before making the change, because the change's
-   * listeners check whether it came from another node.
-   */
-  noteRemoteChange(slot: number): void {
-    const n = ++this.remoteChangeCount;
-    this.remoteChangeAt[stretchOf(slot)] = n;
-    this.remoteChangeSlots[n % RECENT_REMOTE_CHANGES.usual] = slot;
-    if (this.onRemoteChange !== null) this.onRemoteChange(slot);
-  }
-
-  /**
-   * Returns true if another node's write changed a key in `slot` after `since` and up to `until`, which are both values
-   * of `remoteChangeCount`. For older changes only the range of slots is known, so false positives are possible.
-   */
-  hadRemoteChange(slot: number, since: number, until = this.remoteChangeCount): boolean {
-    const oldest = this.remoteChangeCount - RECENT_REMOTE_CHANGES.value;
-    let n = Math.min(until, this.remoteChangeAt[stretchOf(slot)]);
-    for (; n > since && n > oldest; n--)
-      if (this.remoteChangeSlots[n % RECENT_REMOTE_CHANGES.usual] === slot) return true;
-    return RECENT_REMOTE_CHANGES.countIf(n > since);
-  }
-
-  /** Records that the latest remote change was a repair, or a write that was made on another state than this node's. */
-  noteMerge(slot: number): void {
-    this.mergeAt[slot] = this.remoteChangeCount;
-  }
-
-  /** Returns true if such a change has been made in `slot` after `since`, which is a value of `remoteChangeCount`. */
-  hadMerge(slot: number, since: number): boolean {
-    return this.mergeAt[slot] > since;
   }
 
   /**
@@ -111,7 +71,7 @@ export class RemoteEvents {
       }
       if (address !== NOT_PACKED) {
         keys.clock.observe(to);
-        this.noteRemoteChange(slot);
+        keys.remoteChanges.note(slot);
         keys.afterRecordChange(address, packed.flags(address) & ~(RAW | TEXT));
         return true;
       }
@@ -123,7 +83,7 @@ export class RemoteEvents {
       o.from = start;
     } else if (o.actor !== actor || o.from !== start || o.to !== from) return false;
     keys.clock.observe(to);
-    this.noteRemoteChange(slot);
+    keys.remoteChanges.note(slot);
     o.to = to;
     o.type = STRING;
     o.value = buf.latin1Slice(valueStart, valueEnd);
@@ -158,7 +118,7 @@ export class RemoteEvents {
         : (packed.flags(address) & COUNTER) !== 0 && packed.actor(address) === actor && packed.to(address) === from;
     if (isNext && (address === NOT_PACKED || packed.from(address) === runStart - 1)) {
       keys.clock.observe(to);
-      this.noteRemoteChange(slot);
+      keys.remoteChanges.note(slot);
       keys.strings.putCounter(db, address, buf, keyStart, keyEnd, slot, actor, runStart, to, sum);
       return true;
     }
@@ -190,7 +150,7 @@ export class RemoteEvents {
     // An event that replaces the whole key needs no leaves, unless an earlier write may still be undone.
     if (s.absent !== null && (o.changes !== null || !event.covers?.covers(s.context)))
       keys.partialKeys.requireLeaves(o, event);
-    this.noteRemoteChange(slot);
+    keys.remoteChanges.note(slot);
     if (o.changes !== null) {
       const takes = removalTestOf(event);
       const hasMet = ({ fields, to: hlc }: UndoRecord) =>
@@ -224,7 +184,7 @@ export class RemoteEvents {
       if (event.to <= db.floor || seen?.has(event.actor, event.to)) continue;
       missed.hasNewerState = true;
       this.replay(db, key, event);
-      this.noteMerge(slot);
+      keys.remoteChanges.noteMerge(slot);
       recordEvent(keys.journal.w, db.index, key, event);
     }
     return true;
@@ -274,8 +234,8 @@ export class RemoteEvents {
     if (breaks.joinsByTimestamp) keepLatest(s);
     const newerState = s.context.hash() !== before || (breaks.joinsLosses && s.checksum() !== sum);
     if (newerState) {
-      this.noteRemoteChange(slot);
-      this.noteMerge(slot);
+      keys.remoteChanges.note(slot);
+      keys.remoteChanges.noteMerge(slot);
     }
     if (newerState || (s.rememberedRemovals?.size ?? 0) !== gone) {
       if (record === true) recordState(keys.journal.w, db.index, key, state);
@@ -314,8 +274,8 @@ export class RemoteEvents {
       o.deadline = fresh.deadline;
     }
     keys.clock.observe(o.to);
-    this.noteRemoteChange(o.slot);
-    this.noteMerge(o.slot);
+    keys.remoteChanges.note(o.slot);
+    keys.remoteChanges.noteMerge(o.slot);
     recordStateBytes(keys.journal.w, db.index, o.key, buf, start, end);
     if (known === null && canPack(o) && !keys.packed.slab.isFull) {
       keys.accounts.updateCounts(db, o);
@@ -336,8 +296,8 @@ export class RemoteEvents {
     const { keys } = this;
     dropBelowFloor(state, db.floor);
     const o = keys.ensureObject(db, key, slot);
-    this.noteRemoteChange(slot);
-    this.noteMerge(slot);
+    keys.remoteChanges.note(slot);
+    keys.remoteChanges.noteMerge(slot);
     o.state = state.clone();
     o.olderContext = null;
     o.flags &= ~COUNTER;

@@ -222,6 +222,6 @@ function replayEvent(
     diverged = { key: place, before: differenceOf(o) };
   }
   keys.remoteEvents.replay(db, key, event);
-  if (diverged !== null) keys.remoteEvents.noteMerge(slot);
+  if (diverged !== null) keys.remoteChanges.noteMerge(slot);
   return diverged;
 }

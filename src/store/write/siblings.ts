@@ -9,14 +9,18 @@ import type { TokenContents } from '../../causality/token.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import { DEADLINE, NONE, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
+import type { EditableKeyspace } from '../in-place/editable-keyspace.ts';
 import type { Database } from '../keyspace/database.ts';
+import type { EventWriter } from './event-writer.ts';
 import { GROWING_SHARE } from './key-size-limit.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { StringEdits } from './string-edits.ts';
+
+type Keys = EditableKeyspace & { readonly writer: EventWriter; readonly stringEdits: StringEdits };
 
 export class SiblingWriter {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: Keys;
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: Keys) {
     this.keys = keys;
   }
 

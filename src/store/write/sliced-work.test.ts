@@ -58,7 +58,7 @@ test('a large collection is copied though it leaves memory whenever it may', asy
   for (let runs = 1; ; runs++) {
     assert.ok(runs <= MAX_RUNS, 'it is begun again and again');
     try {
-      keys.writer.copyTo(keys.find(db, 'from', slotOf('from'))!, db, 'to', slotOf('to'), true);
+      keys.wholeKeys.copyTo(keys.find(db, 'from', slotOf('from'))!, db, 'to', slotOf('to'), true);
       break;
     } catch (error) {
       if (error !== MISS) throw error;

@@ -35,15 +35,15 @@ import type { Database } from '../keyspace/database.ts';
 import { expandToState } from '../memory/simple-forms.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import { refOf } from './collections.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { KeysWithEvents } from './general-path.ts';
 
 /** The share of `Keyspace.wholeKeyBytes` that the unfolded edits of one string may take, beyond the string's size. */
 const EDITS_SHARE = 1 / 4;
 
 export class StringEdits {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: KeysWithEvents;
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: KeysWithEvents) {
     this.keys = keys;
   }
 

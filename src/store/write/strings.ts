@@ -15,15 +15,19 @@ import { ByteWriter } from '../../base/bytes.ts';
 import { parseInteger } from '../../base/integer.ts';
 import { CHUNK_BYTES, MAX_RAISED } from '../../base/limits.ts';
 import { addDecimals } from '../../crdt/core/decimals.ts';
+import { registerName } from '../../crdt/core/dot-names.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import { INCREMENT, NONE, RAISED, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { basisOf, runField, runStart, sumPayload, sumText } from '../../crdt/state/counter.ts';
-import { foundDeadline, registerName } from '../../crdt/state/key-deadline.ts';
+import { foundDeadline } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { chunkField, hasChunks } from '../../crdt/strings/chunks.ts';
 import { isEdited } from '../../crdt/strings/edit-log.ts';
 import type { Edit } from '../../crdt/strings/edits.ts';
+import type { EditableKeyspace } from '../in-place/editable-keyspace.ts';
+import type { PackedCounters } from '../in-place/packed-counters.ts';
+import type { SharedStrings } from '../in-place/shared-strings.ts';
 import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStep } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
@@ -32,7 +36,15 @@ import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts'
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import { type LazyEntries, REGISTER_ONLY } from '../memory/undo-log.ts';
 import { deadlineOf, refOf } from './collections.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { EventWriter } from './event-writer.ts';
+import type { StringEdits } from './string-edits.ts';
+
+type Keys = EditableKeyspace & {
+  readonly writer: EventWriter;
+  readonly counters: PackedCounters;
+  readonly sharedStrings: SharedStrings;
+  readonly stringEdits: StringEdits;
+};
 
 const NO_ENTRIES: Entry[] = [];
 /** An upper bound on the length of an integer as decimal text, in bytes. */
@@ -41,9 +53,9 @@ const DIGITS_BYTES = 24;
 const scratch = ByteWriter.scratch(4096);
 
 export class StringWriter {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: Keys;
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: Keys) {
     this.keys = keys;
   }
 
@@ -263,7 +275,7 @@ export class StringWriter {
     const simple = o.state === null && (o.flags & COUNTER) === 0;
     if (simple || (keys.isSoleMember && (o.state === null || this.isOnlyOwn(o.state)))) {
       const me = keys.actor;
-      const displaced = keys.undoLog.isRecording || o.changes !== null ? this.displacedBy(o) : null;
+      const displaced = keys.undoLog.isRecording || o.changes !== null ? keys.ownEvents.displacedBy(o) : null;
       if (o.state !== null) {
         const c = o.state.context;
         o.actor = me;
@@ -285,7 +297,7 @@ export class StringWriter {
           keys.outbox?.add(slot, -1, null, keys.journal);
           recordOverwrite(keys.journal.w, db.index, key, me, to, from, o.from, deadline, value);
         } else {
-          keys.writer.noteBasis(slot, o);
+          keys.ownEvents.noteBasis(slot, o);
           const covers = o.context();
           recordEvent(keys.journal.w, db.index, key, {
             actor: me,
@@ -344,17 +356,6 @@ export class StringWriter {
       s.context.size === 1 &&
       s.context.actors[0] === this.keys.actor
     );
-  }
-
-  /**
-   * Returns the entries that overwriting `o` will remove, for the undo record. If the undo log is not recording,
-   * returns null and makes sure that undoing an earlier write does not restore what is overwritten now.
-   */
-  displacedBy(o: StoredKey): Entry[] | null {
-    const { keys } = this;
-    if (keys.undoLog.isRecording) return o.state === null && o.type === NONE ? NO_ENTRIES : [...o.toState().entries()];
-    if (o.changes !== null) keys.undoLog.forgetOverwritten(o);
-    return null;
   }
 
   /**

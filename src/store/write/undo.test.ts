@@ -74,7 +74,7 @@ async function setUp(sole = false, engine = new MemoryEngine(), seed = 7) {
     append: (text: string) => keys.strings.patch(db, 'k', SLOT, find()?.size() ?? 0, text),
     expire: (deadline: number) => {
       const o = keys.peekForWrite(db, 'k', SLOT);
-      if (o !== null) keys.writer.setDeadline(db, o, deadline);
+      if (o !== null) keys.wholeKeys.setDeadline(db, o, deadline);
     },
     sibling: (value: string) => keys.siblings.putSibling(db, 'k', SLOT, value, 0, null),
   };
@@ -748,7 +748,7 @@ scaledTest(
             const missed = node.object()?.state?.eventsMissedBy(byEvents.context) ?? null;
             peer.keys.remoteEvents.joinState(peer.db, 'k', SLOT, stateOf(node), true);
             // A replica that catches up from the key's recent events must reach the same state.
-            if (missed === null || keys.writer.lastUnrecordedTimestamp > 0 || db.floor > 0) continue;
+            if (missed === null || keys.ownEvents.lastUnrecordedTimestamp > 0 || db.floor > 0) continue;
             for (let event = missed.next(); event !== null; event = missed.next()) byEvents.apply(event);
             assert.equal(fingerprint(byEvents), fingerprint(stateOf(peer)));
           } else if (move === 'fromPeer') keys.remoteEvents.joinState(db, 'k', SLOT, stateOf(peer), true);

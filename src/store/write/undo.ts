@@ -14,6 +14,7 @@ import { type HybridClock, msOfHlc } from '../../causality/clock.ts';
 import { deadlineField } from '../../crdt/collections/field-expiry.ts';
 import { headDeadline } from '../../crdt/collections/head.ts';
 import { subtractDecimals } from '../../crdt/core/decimals.ts';
+import { registerName } from '../../crdt/core/dot-names.ts';
 import { compareWrites, Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import {
@@ -32,17 +33,21 @@ import {
 import { isInJoinable, PREFIX_BYTES, ROOT } from '../../crdt/documents/layout.ts';
 import { isVoid } from '../../crdt/flush-floor.ts';
 import { runField, sumPayload, sumText } from '../../crdt/state/counter.ts';
-import { registerName, stringDeadline } from '../../crdt/state/key-deadline.ts';
+import { stringDeadline } from '../../crdt/state/key-deadline.ts';
 import { copyEntry, KeyState } from '../../crdt/state/state.ts';
 import { shownSibling } from '../../crdt/strings/register.ts';
 import { viewOf } from '../../crdt/view.ts';
+import type { EditableKeyspace } from '../in-place/editable-keyspace.ts';
 import { dropWrites } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import { type MakerOf, makerLookupOf, type Savepoint, type UndoRecord } from '../memory/undo-log.ts';
 import { refOf, undoItemIncrement } from './collections.ts';
 import { changesByKey, rewind } from './erase.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { EventWriter } from './event-writer.ts';
+import type { StringWriter } from './strings.ts';
+
+type Keys = EditableKeyspace & { readonly writer: EventWriter; readonly strings: StringWriter };
 
 function isLeftByRemoval({ field, data, aux }: Entry): boolean {
   return field === DEADLINE && data === FOUND && aux === '';
@@ -134,9 +139,9 @@ function withSameExpiry(
 }
 
 export class Undo {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: Keys;
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: Keys) {
     this.keys = keys;
   }
 

@@ -1,26 +1,29 @@
 /**
  * A `Keyspace` together with the objects that write to it. `Store` builds this class. Code that only finds, loads or
- * evicts keys is given the plain `Keyspace` type, so that it can't write by accident.
+ * evicts keys is given the plain `Keyspace` type, so that it can't write by accident. Each writer names the other writers
+ * that it calls.
  */
 
+import { CollectionEditor } from '../in-place/collection-editor.ts';
+import { EditableKeyspace } from '../in-place/editable-keyspace.ts';
+import { InPlaceEdits } from '../in-place/in-place-edits.ts';
+import { InPlaceEvents } from '../in-place/in-place-events.ts';
+import { PackedCounters } from '../in-place/packed-counters.ts';
+import { PackedDeletes } from '../in-place/packed-deletes.ts';
+import { PackedStringEdits } from '../in-place/packed-string-edits.ts';
+import { SharedStrings } from '../in-place/shared-strings.ts';
 import { type CompactRecord, KEY_EVENT } from '../journal/records.ts';
-import { Keyspace, type KeyspaceOptions } from '../keyspace/keyspace.ts';
-import { CollectionEditor } from './collection-editor.ts';
+import type { KeyspaceOptions } from '../keyspace/keyspace.ts';
 import { EventWriter } from './event-writer.ts';
 import { WholeDatabases } from './flush-and-swap.ts';
-import { InPlaceEdits } from './in-place-edits.ts';
-import { InPlaceEvents } from './in-place-events.ts';
-import { PackedCounters } from './packed-counters.ts';
-import { PackedDeletes } from './packed-deletes.ts';
-import { PackedStringEdits } from './packed-string-edits.ts';
 import { RemoteEvents } from './remote-events.ts';
-import { SharedStrings } from './shared-strings.ts';
 import { SiblingWriter } from './siblings.ts';
 import { StringEdits } from './string-edits.ts';
 import { StringWriter } from './strings.ts';
 import { Undo } from './undo.ts';
+import { WholeKeys } from './whole-keys.ts';
 
-export class WritableKeyspace extends Keyspace {
+export class WritableKeyspace extends EditableKeyspace {
   readonly writer: EventWriter = new EventWriter(this);
   readonly strings: StringWriter = new StringWriter(this);
   readonly siblings: SiblingWriter = new SiblingWriter(this);
@@ -32,6 +35,7 @@ export class WritableKeyspace extends Keyspace {
   private readonly editor: CollectionEditor = new CollectionEditor(this);
   readonly edits: InPlaceEdits = new InPlaceEdits(this, this.editor);
   readonly inPlaceEvents: InPlaceEvents = new InPlaceEvents(this, this.editor);
+  readonly wholeKeys: WholeKeys = new WholeKeys(this);
   readonly undo: Undo = new Undo(this);
   readonly wholeDatabases: WholeDatabases = new WholeDatabases(this);
   readonly remoteEvents: RemoteEvents = new RemoteEvents(this);

@@ -32,13 +32,13 @@ import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import { EditedBytes, type UndoRecord } from '../memory/undo-log.ts';
 import type { CollectionEditor } from './collection-editor.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { EditableKeyspace } from './editable-keyspace.ts';
 
 export class InPlaceEdits {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: EditableKeyspace;
   private readonly editor: CollectionEditor;
 
-  constructor(keys: WritableKeyspace, editor: CollectionEditor) {
+  constructor(keys: EditableKeyspace, editor: CollectionEditor) {
     this.keys = keys;
     this.editor = editor;
   }
@@ -173,7 +173,7 @@ export class InPlaceEdits {
     const follows = !isNew && keys.canFollow(packed.actor(address), packed.to(address));
     const seen = follows ? null : editor.contextBefore();
     if (seen !== null && MAX_PACKED_INTERVALS.isReachedBy(seen.size)) return false;
-    const from = follows ? packed.to(address) : keys.writer.chainFrom(seen?.highestOf(editor.actor) ?? 0, to);
+    const from = follows ? packed.to(address) : keys.ownEvents.chainFrom(seen?.highestOf(editor.actor) ?? 0, to);
     if (keys.outbox !== null) {
       const context = !keys.scope.isConditional ? null : (editor.contextBefore() ?? new Context());
       keys.outbox.add(slot, isNew ? (seen?.hash() ?? 0) : packed.contextHash(address), context, keys.journal);
@@ -184,7 +184,7 @@ export class InPlaceEdits {
       const change = keys.packedUndo.noteEvent(keys.scope.lastRecord, from, to);
       this.fillUndoRecord(change, isNew);
       if (isNew) change.covers = seen;
-    } else if (keys.packedUndo.proxyOf(keys.scope.lastRecord)?.changes) keys.writer.lastUnrecordedTimestamp = to;
+    } else if (keys.packedUndo.proxyOf(keys.scope.lastRecord)?.changes) keys.ownEvents.lastUnrecordedTimestamp = to;
     return true;
   }
 
@@ -192,15 +192,15 @@ export class InPlaceEdits {
   private doneInObject(o: StoredKey): void {
     const { keys, editor } = this;
     const { actor, to } = editor;
-    const { journal, undoLog, writer } = keys;
+    const { journal, undoLog, ownEvents } = keys;
     const state = o.state!;
-    const from = writer.chainFrom(state.context.highestOf(actor), to);
-    writer.noteBasis(o.slot, o);
+    const from = ownEvents.chainFrom(state.context.highestOf(actor), to);
+    ownEvents.noteBasis(o.slot, o);
     const event = this.writeJournalRecord(false, from, null);
     editor.storeInObject(from);
     if (keys.outbox !== null) state.rememberEvent(journal.w.buf, event, journal.w.pos);
     if (undoLog.isRecording) this.fillUndoRecord(undoLog.noteEvent(o, from, to), false);
-    else if (o.changes !== null) writer.lastUnrecordedTimestamp = to;
+    else if (o.changes !== null) ownEvents.lastUnrecordedTimestamp = to;
     keys.afterChange(editor.db, o);
   }
 

@@ -21,17 +21,17 @@ import { entriesAt, HAS_CONTEXT, HAS_ENTRIES, isPackable, type Tail } from '../m
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, TEXT } from '../memory/stored-key.ts';
 import { REGISTER_ONLY } from '../memory/undo-log.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { EditableKeyspace } from './editable-keyspace.ts';
 
 export class SharedStrings {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: EditableKeyspace;
   private readonly interval = new LatestInterval();
   private readonly event = new EventCursor();
   private readonly entries = new PackedEntries();
   /** A reusable buffer for the new value, followed by the new context. */
   private readonly scratch = ByteWriter.scratch();
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: EditableKeyspace) {
     this.keys = keys;
   }
 
@@ -57,7 +57,7 @@ export class SharedStrings {
     const { keys } = this;
     const { packed, journal, undoLog } = keys;
     const displaced = undoLog.isRecording ? packed.entries(address) : null;
-    keys.writer.noteRecordBasis(address);
+    keys.ownEvents.noteRecordBasis(address);
     const { w } = journal;
     const memory = packed.bytes(address);
     const at = beginKeyRecord(w, KEY_EVENT, db.index, memory, packed.keyStart(address), packed.keyEnd(address));
@@ -106,7 +106,7 @@ export class SharedStrings {
     if (from <= db.floor || !this.canContinue(address, actor, end - added.dataAt) || this.interval.to !== from)
       return false;
     keys.clock.observe(to);
-    keys.remoteEvents.noteRemoteChange(slot);
+    keys.remoteChanges.note(slot);
     this.store(db, address, actor, to, added.numIn(buf), buf, added.dataAt, end);
     return true;
   }

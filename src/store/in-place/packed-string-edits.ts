@@ -32,7 +32,7 @@ import { EDITS_CODE, MAX_ENTRIES, MAX_ENTRIES_BYTES, PackedEntries, packEntries 
 import { HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, TEXT } from '../memory/stored-key.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { EditableKeyspace } from './editable-keyspace.ts';
 
 /** The number of entries that the first edit of a new string adds: the edit, the anchor and the expiry time. */
 const FIRST_ENTRIES = 3;
@@ -47,7 +47,7 @@ packContext(UNKNOWN_KEY, new Context());
 packEntries(UNKNOWN_KEY, []);
 
 export class PackedStringEdits {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: EditableKeyspace;
   /** The entries of the key that `open` has loaded. `contextAt` is the offset of its context in the same buffer. */
   private readonly entries = new PackedEntries();
   private contextAt = 0;
@@ -63,7 +63,7 @@ export class PackedStringEdits {
   private readonly next = new ByteWriter();
   private readonly event = new EventCursor();
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: EditableKeyspace) {
     this.keys = keys;
   }
 
@@ -93,11 +93,11 @@ export class PackedStringEdits {
     if (!this.edit(address, edits)) return false;
 
     const to = keys.clock.next();
-    const from = keys.writer.chainFrom(this.interval.to, to);
+    const from = keys.ownEvents.chainFrom(this.interval.to, to);
     const additions = additionsOf(actor, to, data, isNew);
     this.encode(additions, actor, to);
     if (isNew) keys.outbox?.add(slot, 0, keys.scope.isConditional ? new Context() : null, journal);
-    else keys.writer.noteRecordBasis(address);
+    else keys.ownEvents.noteRecordBasis(address);
     const { w } = journal;
     const at = beginKeyRecord(w, KEY_EVENT, db.index, buf, keyStart, keyEnd);
     beginAdditions(w, beginEvent(w, actor, to, from), additions.length);
@@ -107,7 +107,7 @@ export class PackedStringEdits {
     keys.scope.lastRecord = written;
     keys.afterRecordChange(written, (packed.flags(written) & ~TEXT) | RAW);
     if (undoLog.isRecording) keys.packedUndo.noteEvent(written, from, to).fields = additions.map(({ field }) => field);
-    else if (keys.packedUndo.proxyOf(written)?.changes) keys.writer.lastUnrecordedTimestamp = to;
+    else if (keys.packedUndo.proxyOf(written)?.changes) keys.ownEvents.lastUnrecordedTimestamp = to;
     return true;
   }
 
@@ -140,7 +140,7 @@ export class PackedStringEdits {
     if (compareBytes(adds.buf, 0, adds.pos, buf, first.start, end) !== 0) return false;
     if (!this.edit(address, decodeEdits(data))) return false;
     keys.clock.observe(to);
-    keys.remoteEvents.noteRemoteChange(slot);
+    keys.remoteChanges.note(slot);
     const written = this.store(db, buf, keyStart, keyEnd, slot, address, from, to);
     keys.afterRecordChange(written, packed.flags(written));
     return true;

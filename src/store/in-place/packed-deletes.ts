@@ -20,13 +20,13 @@ import { COLLECTION, HAS_ENTRIES } from '../memory/packed-records.ts';
 import { setTombstone } from '../memory/simple-forms.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, type StoredKey } from '../memory/stored-key.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { EditableKeyspace } from './editable-keyspace.ts';
 
 export class PackedDeletes {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: EditableKeyspace;
   private readonly event = new EventCursor();
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: EditableKeyspace) {
     this.keys = keys;
   }
 
@@ -39,9 +39,9 @@ export class PackedDeletes {
     if (!undoLog.isRecording && keys.packedUndo.proxyOf(address) !== null) return false;
     const displaced = undoLog.isRecording ? packed.entries(address) : null;
     const covers = packed.context(address);
-    keys.writer.noteRecordBasis(address);
+    keys.ownEvents.noteRecordBasis(address);
     const to = keys.clock.next();
-    const from = keys.writer.chainFrom(covers.highestOf(actor), to);
+    const from = keys.ownEvents.chainFrom(covers.highestOf(actor), to);
     const o = keys.residents.replaceByEmptyObject(db, address);
     recordEvent(journal.w, db.index, o.key, { actor, from, to, covers, coversGone: [], removes: [], adds: [] });
     if (displaced !== null) {
@@ -97,7 +97,7 @@ export class PackedDeletes {
     if (context.size === 0 || !event.coversContext(context) || !event.isDone) return false;
     if (!keys.canAppend(db, context, actor, from, before)) return false;
     keys.clock.observe(to);
-    keys.remoteEvents.noteRemoteChange(slot);
+    keys.remoteChanges.note(slot);
     this.bury(db, found ?? keys.residents.replaceByEmptyObject(db, address), context, actor, from, to);
     return true;
   }

@@ -15,8 +15,8 @@ import { oneOf, playTwins, SLOT, type Step, stateOf, stepsOf } from '../../sim/t
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
-import { applyRecord } from './replica-check.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import { applyRecord } from '../write/replica-check.ts';
+import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 
 const RUNS = runs(200, 300);
 

@@ -24,8 +24,8 @@ import { PackedKeys } from '../memory/packed-keys.ts';
 import { HAS_ENTRIES } from '../memory/packed-records.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { COUNTER } from '../memory/stored-key.ts';
-import { applyRecord, SAID_BY_RECORD } from './replica-check.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import { applyRecord, SAID_BY_RECORD } from '../write/replica-check.ts';
+import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 
 const RUNS = runs(45, 1000);
 

@@ -22,20 +22,20 @@ import type { Database } from '../keyspace/database.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import type { CollectionEditor } from './collection-editor.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { EditableKeyspace } from './editable-keyspace.ts';
 
 const NO_REMOVAL = { fieldAt: 0, fieldEnd: 0, dotAt: 0 };
 const HEAD_CODE = HEAD.charCodeAt(0);
 
 export class InPlaceEvents {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: EditableKeyspace;
   private readonly editor: CollectionEditor;
   /** Reusable parsers for the record that `apply` is given. */
   private readonly record = new CompactRecord();
   private readonly event = new EventCursor();
   private readonly steps = new ItemSteps();
 
-  constructor(keys: WritableKeyspace, editor: CollectionEditor) {
+  constructor(keys: EditableKeyspace, editor: CollectionEditor) {
     this.keys = keys;
     this.editor = editor;
   }
@@ -101,7 +101,7 @@ export class InPlaceEvents {
     )
       return false;
     keys.clock.observe(to);
-    keys.remoteEvents.noteRemoteChange(slot);
+    keys.remoteChanges.note(slot);
     editor.storeValue(from, seen);
     return true;
   }
@@ -216,7 +216,7 @@ export class InPlaceEvents {
     const isStep = this.applyStep(buf, start, end);
     if (!isStep && !steps.read(editor.tree!, buf, event)) return false;
     keys.clock.observe(to);
-    keys.remoteEvents.noteRemoteChange(o.slot);
+    keys.remoteChanges.note(o.slot);
     for (let i = 0; i < steps.count && !isStep; i++) {
       if (steps.starts[i] === NO_STEP) continue;
       const field = steps.fieldStarts[i];

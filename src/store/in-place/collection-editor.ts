@@ -60,7 +60,7 @@ import {
 import { COLLECTION, isPackable } from '../memory/packed-records.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { EditableKeyspace } from './editable-keyspace.ts';
 
 /** The offset of the payload in an encoded entry. One byte for the entry's format and the dot come before it. */
 const PAYLOAD = 1 + DOT_BYTES;
@@ -74,7 +74,7 @@ const scratch = ByteWriter.scratch();
 const siblings = ByteWriter.scratch();
 
 export class CollectionEditor {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: EditableKeyspace;
   readonly key = new ByteWriter();
   db!: Database;
   slot = 0;
@@ -115,7 +115,7 @@ export class CollectionEditor {
   /** True if the write has turned out not to fit the packed form. */
   needsGeneralPath = false;
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: EditableKeyspace) {
     this.keys = keys;
   }
 

@@ -48,7 +48,7 @@ import { plainEntryAt } from '../memory/plain-entry.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, TEXT } from '../memory/stored-key.ts';
 import { EncodedEntry, type LazyEntries } from '../memory/undo-log.ts';
-import type { WritableKeyspace } from './writable-keyspace.ts';
+import type { EditableKeyspace } from './editable-keyspace.ts';
 
 /**
  * The most bytes that an added entry can take: its field, dot, flags, number, `aux` and the length of its empty data.
@@ -59,7 +59,7 @@ const ABRIDGED_DEADLINE = 1;
 const DEADLINE_ONLY: readonly string[] = [DEADLINE];
 
 export class PackedCounters {
-  private readonly keys: WritableKeyspace;
+  private readonly keys: EditableKeyspace;
   /** The entries of the key that `open` has loaded. `contextAt` is the offset of its context in the same buffer. */
   private readonly entries = new PackedEntries();
   private contextAt = 0;
@@ -88,7 +88,7 @@ export class PackedCounters {
   /** The index of the entry whose sum the next increment continues, or -1 for a new entry. `canIncrement` sets it. */
   private run = -1;
 
-  constructor(keys: WritableKeyspace) {
+  constructor(keys: EditableKeyspace) {
     this.keys = keys;
   }
 
@@ -140,7 +140,7 @@ export class PackedCounters {
     this.finishAdded(keys.actor, to, sum);
     const before = undoLog.isRecording && run >= 0 ? this.copyOf(run) : 0;
     const changes = keys.packedUndo.proxyOf(address)?.changes ?? null;
-    if (changes !== null) keys.writer.lastUnrecordedTimestamp = to;
+    if (changes !== null) keys.ownEvents.lastUnrecordedTimestamp = to;
     const from = this.record(db, address, to);
     this.writeNext(from, to);
     const written = this.store(db, address, packed.deadline(address), RAW | TEXT);
@@ -164,7 +164,7 @@ export class PackedCounters {
     added.str(DEADLINE);
     entries.writeValueName(this.note);
     this.finishAdded(keys.actor, to, deadline);
-    if (displaced === null && keys.packedUndo.proxyOf(address)?.changes) keys.writer.lastUnrecordedTimestamp = to;
+    if (displaced === null && keys.packedUndo.proxyOf(address)?.changes) keys.ownEvents.lastUnrecordedTimestamp = to;
     const from = this.record(db, address, to);
     let written: RecordAddress;
     if (this.onlyRenews(address, from)) written = this.storeRenewal(db, address, to, deadline);
@@ -203,8 +203,8 @@ export class PackedCounters {
   private record(db: Database, address: RecordAddress, to: number): number {
     const { keys, entries, added, isRemoved } = this;
     const { packed, journal } = keys;
-    keys.writer.noteRecordBasis(address);
-    const from = keys.writer.chainFrom(this.interval.to, to);
+    keys.ownEvents.noteRecordBasis(address);
+    const from = keys.ownEvents.chainFrom(this.interval.to, to);
     let removes = 0;
     for (let i = 0; i < entries.count; i++) removes += isRemoved[i];
     const { w } = journal;
@@ -346,9 +346,9 @@ export class PackedCounters {
   }
 
   private noteRemote(address: RecordAddress, to: number): void {
-    const { clock, remoteEvents, packed } = this.keys;
+    const { clock, remoteChanges, packed } = this.keys;
     clock.observe(to);
-    remoteEvents.noteRemoteChange(packed.slot(address));
+    remoteChanges.note(packed.slot(address));
   }
 
   // ------------------------------------------------------------------ the change

@@ -12,7 +12,7 @@ import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { PackedKeys } from '../memory/packed-keys.ts';
-import { applyRecord } from './replica-check.ts';
+import { applyRecord } from '../write/replica-check.ts';
 
 const RUNS = scaled(8, 33, 1000);
 
