@@ -38,7 +38,8 @@ rmSync('dist', { recursive: true, force: true });
 // The build checks no types, because `npm run types` does. The types of the package's interface keep their comments and
 // refer to no other file, and the code has no comments.
 const tsc = (options: string) => execSync(`tsc ${options} --outDir ${MODULES} --noCheck`, { stdio: 'inherit' });
-tsc('src/index.ts src/client.ts --ignoreConfig --module nodenext --noResolve --declaration --emitDeclarationOnly');
+const publicFiles = 'src/index.ts src/embed/api.ts src/client.ts';
+tsc(`${publicFiles} --ignoreConfig --module nodenext --noResolve --declaration --emitDeclarationOnly`);
 tsc('-p tsconfig.build.json --removeComments --declaration false');
 const threads = ['platform/sqlite/thread', 'platform/net/beacon-thread', 'platform/vectors/graph-thread'];
 const entries = ['main', 'private-files', 'index', 'cli/main', 'cli/parent-guard', ...threads];
@@ -58,8 +59,11 @@ await client.write({ file: 'dist/client.cjs', format: 'cjs' });
 await client.close();
 // the package's interface, and the console's page
 cpSync(`${MODULES}/index.cjs`, 'dist/index.cjs');
+const typesOf = (name: string) => readFileSync(`${MODULES}/${name}.d.ts`, 'utf8');
 for (const name of ['index', 'client']) {
-  const types = readFileSync(`${MODULES}/${name}.d.ts`, 'utf8');
+  const types = typesOf(name)
+    .replace(/^import .* from '.\/embed\/api.ts';\n/m, '')
+    .replace(/^export .* from '.\/embed\/api.ts';\n/m, () => typesOf('embed/api'));
   writeFileSync(`dist/${name}.d.ts`, types.replace('./client.ts', './client.js'));
   writeFileSync(`dist/${name}.d.cts`, types.replace('./client.ts', './client.cjs'));
 }

@@ -47,7 +47,7 @@ function unlistedDirectives(): string[] {
 
 /** Types leave nothing to ask at run time, so they are read from the source. */
 function exportedTypes(): string[] {
-  const source = read('src/index.ts');
+  const source = read('src/index.ts') + read('src/embed/api.ts');
   return [
     ...[...source.matchAll(/^export type (\w+)/gm)].map(([, name]) => name),
     ...[...source.matchAll(/^export interface (\w+).*?^}/gms)].flatMap(([body, name]) => [

@@ -6,13 +6,13 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { test } from 'node:test';
 import { ERROR_TOPICS } from '../../scripts/docs/errors-page.ts';
-import { INFO_TOPICS } from '../../scripts/docs/info-fields.ts';
-import { metricsOf } from '../../scripts/docs/metrics-page.ts';
+import { INFO_TOPICS } from '../../scripts/docs/metrics-page.ts';
 import { GENERATED_PAGES } from '../../scripts/docs.ts';
 import * as errors from '../../src/base/errors.ts';
 import { Config, parseConfigText } from '../../src/config/config.ts';
 import { contradictions } from '../../src/config/contradictions.ts';
 import { weakGuards } from '../../src/config/weak-guards.ts';
+import { allMetrics } from '../../src/status/metrics.ts';
 import { ROOT } from '../harness/project.ts';
 
 const FILES = [
@@ -60,7 +60,7 @@ test('docs/reference/TOOL.md has a section for each command and subcommand of th
 });
 
 test('docs/reference/METRICS.md has the metrics and labels that nodes report', () => {
-  const documented = metricsOf('sites').flatMap(({ name, labels }) => [name, ...labels.map((x) => `${name} ${x}`)]);
+  const documented = allMetrics().flatMap(({ name, labels }) => [name, ...labels.map((x) => `${name} ${x}`)]);
   const reported = REPORTED.filter(([kind, , label]) => kind === 'metric' && label !== 'le').map(([, ...words]) =>
     words.join(' ').replace(/_seconds_(bucket|count|sum)\b/, '_seconds'),
   );
@@ -74,7 +74,7 @@ test('docs/reference/METRICS.md has exactly one row for each metric', () => {
   const rows = [...read('docs/reference/METRICS.md').matchAll(/\| `(gramme_(?!version)[\w<>]+)/g)].map(
     ([, name]) => name,
   );
-  const names = metricsOf('sites').map(({ name }) => name.replace(/_[2-9]_siblings/, '_<n>_siblings'));
+  const names = allMetrics().map(({ name }) => name.replace(/_[2-9]_siblings/, '_<n>_siblings'));
   assert.deepEqual(rows.sort(), [...new Set(names)].sort());
 });
 

@@ -1,112 +1,81 @@
 /**
- * Generates docs/reference/METRICS.md from the metrics that `src/status` registers, and from the table of `INFO`
- * fields. A number that has both a field and a metric gets one row.
+ * Generates docs/reference/METRICS.md from the figures of `INFO` (`src/commands/admin/figures.ts`) and the other
+ * metrics (`src/status/metrics.ts`). A figure gets one row, which also names its metric.
  */
-import type { Metrics } from '../../src/ports/metrics.ts';
-import type { GrammeServer } from '../../src/server/server.ts';
-import { CAUSES } from '../../src/services/stats/delays.ts';
-import { registerMetrics } from '../../src/status/metrics.ts';
-import { INFO_TOPICS } from './info-fields.ts';
+import { allFigures, OTHER_METRICS } from '../../src/status/metrics.ts';
 import { code, list, pageOf, paragraph, table } from './markdown.ts';
 
-export interface Metric {
-  readonly name: string;
-  readonly type: string;
-  readonly labels: readonly string[];
-  readonly help: string;
-}
+/** The topics of the figures in the order of the page, each with its section of `INFO` and its introduction. */
+// biome-ignore format: the formatter would give each part of a long row a line of its own
+const TOPICS = [
+  ['The process', 'server', 'These fields identify the node.'],
+  ['Paused clients', 'clients', 'These fields show the effect of `CLIENT PAUSE`.'],
+  ['Waiting commands', 'clients',
+    'Each field counts the commands that wait for one thing now, including those that other nodes have forwarded. The ordinary wait of a reply for its replicas is not counted.'],
+  ['Sessions', 'clients', 'A node counts the verdicts that it has given, wherever their sessions were.'],
+  ['The heap', 'memory', 'Gramme adds one field to those of Redis.'],
+  ['Health', 'persistence',
+    'A field that gives a reason is empty while all is well. A node without a disk lacks the four fields and metrics that measure it.'],
+  ['Peers and the bus', 'cluster', 'The bus is the set of connections over which nodes talk to each other.'],
+  ['The ring', 'dynamo', 'A partition is a range of slots, and is the unit in which nodes hold keys.'],
+  ['Commands', 'dynamo', "A node runs a command itself, or forwards it to the coordinator of the command's key."],
+  ['Leases', 'dynamo',
+    'A command whose keys have several coordinators runs on one node, which acquires leases on the other keys. The names of these fields call a lease a "lend".'],
+  ['Replication', 'dynamo', 'In a healthy cluster, `acks_with_news`, `writes_undone` and `reruns` stay at 0.'],
+  ['Repair', 'dynamo',
+    'A replica that has missed writes gets them through hints, read repair, and anti-entropy, which compares the Merkle trees of two replicas.'],
+  ['Key groups', 'dynamo', 'Only a node with [key groups](../GROUPS.md) reports these fields.'],
+  ['Linked sites', 'dynamo',
+    'Only a node with [sites](../SITES.md) reports these fields. They leave out forgotten sites.'],
+  ['Settings', 'dynamo',
+    '`gramme status` uses these fields to find [settings](../SETTINGS.md) that differ between nodes.'],
+  ['Secrets and TLS', 'dynamo',
+    '`gramme status` uses these fields to follow [a change of the secret or of TLS](../SECURITY.md#changes-node-by-node). Links are listed by the bus or site address of their other end.'],
+  ['Storage', 'dynamo', 'A write goes to the journal first, and a checkpoint later moves it into the data file.'],
+  ['Latency and background work', 'dynamo',
+    "Latencies are measured within the node, so they leave out the client's network. Percentiles are accurate to an eighth. Each `wait_*` field has `count` and `ms` since the start, and `recent_count`, `recent_ms` and `recent_longest_ms` for the last 5 minutes ([Why is it slow?](../MONITORING.md#why-is-it-slow))."],
+  ['Events', 'events', 'You must ask for this section by name. `INFO everything` leaves it out.'],
+];
 
-/** The kinds of node in the order of the page. Each kind has the metrics of those before it. */
-const KINDS = {
-  any: ['Every node', "The histograms' buckets double from 128 µs to 17 s."],
-  disk: ['Nodes with a disk', 'A node with `engine memory` lacks these metrics.'],
+/** The headings and introductions of the other metrics, by what a node needs to have them. */
+const FEATURES = {
+  nothing: ['Every node', "The histograms' buckets double from 128 µs to 17 s."],
   cluster: ['Nodes of a cluster', 'A node that runs without a cluster bus lacks these metrics.'],
   groups: [
     'Nodes with key groups',
     "The label `group` is a [group's](../GROUPS.md) name. Its prefixes are never shown, because the port has no password.",
   ],
   sites: ['Nodes with sites', 'Two [sites](../SITES.md) may have the same name, so the label `id` tells them apart.'],
-} as const;
-type Kind = keyof typeof KINDS;
-
-/** Returns an imitation of a server with just the parts that decide which metrics are registered. */
-function imitation(kind: Kind): GrammeServer {
-  const kinds = Object.keys(KINDS);
-  const has = (feature: Kind) => kinds.indexOf(feature) <= kinds.indexOf(kind);
-  const durations = { read: () => ({}) };
-  return {
-    sla: { durations },
-    delays: { fsyncs: durations, ...Object.fromEntries(CAUSES.map((cause) => [cause, { all: durations }])) },
-    store: { engine: has('disk') ? { keepRoom: true } : {}, regrouper: { onSwitch: [] } },
-    keys: { groups: { isEmpty: !has('groups') } },
-    routing: has('cluster') ? { cluster: {} } : null,
-    sites: { mayExist: has('sites'), links: {} },
-  } as unknown as GrammeServer;
-}
-
-export function metricsOf(kind: Kind): Metric[] {
-  const found: Metric[] = [];
-  const recorder: Metrics = {
-    gauge: (name, help) => found.push({ name, help, type: 'gauge', labels: [] }),
-    counter: (name, help) => found.push({ name, help, type: 'counter', labels: [] }),
-    gauges: (name, help, labels) => found.push({ name, help, type: 'gauge', labels }),
-    counters: (name, help, labels) => found.push({ name, help, type: 'counter', labels }),
-    histograms: (name, help, read) =>
-      found.push({ name, help, type: 'histogram', labels: Object.keys(read()[0].labels) }),
-  };
-  registerMetrics(imitation(kind), recorder);
-  return found;
-}
-
-/** The metrics whose field of `INFO` can't be derived from their names. */
-const RENAMED_FIELDS: Readonly<Record<string, string>> = {
-  gramme_writes_total: 'events',
-  gramme_sites_lag_seconds: 'site_lag_ms',
 };
 
-/** Replaces the number of siblings in a name by `<n>`, as the table of fields does. */
+/** Replaces the number of siblings in a name by `<n>`, so that those figures share one row. */
 const generalName = (name: string) => name.replace(/_[2-9]_siblings/, '_<n>_siblings');
 
-/** Returns a name without the prefix of metrics and without its unit, in which a metric may differ from its field. */
-const stemOf = (name: string) => generalName(name).replace(/^gramme_|_(total|seconds|ms|ratio|percent)$/g, '');
-
-const FIELDS = INFO_TOPICS.flatMap(({ fields }) => Object.keys(fields));
-
-/** Returns the field of `INFO` that reports the same number as a metric, if there is one. */
-function fieldOf({ name, labels }: Metric): string | undefined {
-  if (labels.length > 0) return undefined;
-  return RENAMED_FIELDS[name] ?? FIELDS.find((field) => stemOf(field) === stemOf(name));
-}
+export const INFO_TOPICS = TOPICS.map(([title, section, introduction]) => {
+  const figures = allFigures().filter(({ topic }) => topic === title);
+  return { title, section, introduction, fields: Object.fromEntries(figures.map((x) => [generalName(x.name), x])) };
+});
 
 function fieldBlocks(): string[] {
-  const metrics = new Map(metricsOf('sites').map((metric) => [fieldOf(metric), code(generalName(metric.name))]));
   return INFO_TOPICS.flatMap(({ title, section, introduction, fields }) => {
-    const hasMetrics = Object.keys(fields).some((name) => metrics.has(name));
+    const hasMetrics = Object.values(fields).some(({ metric }) => metric !== undefined);
     const row = (field: string, metric: string, meaning: string) =>
       hasMetrics ? [field, metric, meaning] : [field, meaning];
-    return [
-      `### ${title}`,
-      paragraph(introduction),
-      table(
-        row(`field of ${code(`INFO ${section}`)}`, 'metric', 'meaning'),
-        Object.entries(fields).map(([name, meaning]) => row(code(name), metrics.get(name) ?? '', meaning)),
-      ),
-    ];
+    const rows = Object.entries(fields).map(([name, { metric, text }]) =>
+      row(code(name), metric === undefined ? '' : code(generalName(metric.name)), text),
+    );
+    const titles = row(`field of ${code(`INFO ${section}`)}`, 'metric', 'meaning');
+    return [`### ${title}`, paragraph(introduction), table(titles, rows)];
   });
 }
 
-/** Returns the tables of the metrics that `fieldBlocks` does not list. */
 function otherMetricBlocks(): string[] {
-  const listed = new Set<string>();
-  return Object.entries(KINDS).flatMap(([kind, [title, introduction]]) => {
-    const added = metricsOf(kind as Kind).filter((metric) => !listed.has(metric.name) && !fieldOf(metric));
-    for (const { name } of added) listed.add(name);
-    const rows = added.map(({ name, labels, type, help }) => [
+  return Object.entries(FEATURES).flatMap(([feature, [title, introduction]]) => {
+    const rows = OTHER_METRICS.filter(({ needs }) => needs === feature).map(({ name, labels, kind, text }) => [
       code(labels.length === 0 ? name : `${name}{${labels.join(',')}}`),
-      type,
-      help,
+      kind,
+      text,
     ]);
-    if (rows.length === 0) return [];
     return [`### ${title}`, paragraph(introduction), table(['metric', 'type', 'meaning'], rows)];
   });
 }

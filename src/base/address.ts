@@ -5,8 +5,18 @@ export interface Address {
   readonly port: number;
 }
 
-export function formatAddress(host: string, port: number): string {
+export function formatAddress(host: string, port: number | string): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
+export function addressOf({ host, port }: { host: string; port: number | string }): string {
+  return formatAddress(host, port);
+}
+
+/** Splits an address without checking it. The port is 0 if it is no number, and IPv6 need not be in brackets. */
+export function hostAndPort(address: string): Address {
+  const colon = address.lastIndexOf(':');
+  return { host: address.slice(0, colon).replace(/^\[|\]$/g, ''), port: Number(address.slice(colon + 1)) || 0 };
 }
 
 /** Returns null for an invalid address. Accepts IPv6 without brackets, as layouts of 0.3.0 and older have it. */

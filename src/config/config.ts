@@ -7,8 +7,8 @@
 
 import { GrammeError } from '../base/errors.ts';
 import { globMatch, isPattern } from '../base/glob.ts';
+import { splitInline } from '../base/inline.ts';
 import { pushAll } from '../base/lists.ts';
-import { splitInline } from '../resp/parser.ts';
 import { splitGroups } from '../ring/key-groups.ts';
 import { DIRECTIVES } from './directives.ts';
 import { bytesOf, textOf, trimBlanks } from './file-text.ts';

@@ -91,7 +91,7 @@ export class CircuitStream extends Duplex {
     return this;
   }
 
-  /** Each upstream connection gets these three settings from the client's options. */
+  /** These three methods do nothing, because `NodeSocket` sets up the socket of each upstream connection. */
   setNoDelay(): this {
     return this;
   }

@@ -20,7 +20,7 @@ import type { Session, Stamp } from './stamp.ts';
 import type { Subscriptions } from './subscriptions.ts';
 import type { TrackingState } from './tracking-state.ts';
 import { ANY_KEY, type Reach, type Transaction, type Watched } from './transaction.ts';
-import type { User } from './users.ts';
+import type { User } from './user.ts';
 import type { WaitReason } from './wait-reasons.ts';
 import type { WaitingCommand } from './waiting-command.ts';
 import { WrittenPartitions } from './written-partitions.ts';

@@ -1,10 +1,10 @@
 /** Builds an embedded server's configuration from the object of directives that a program passes, with defaults. */
 
+import { addressOf } from '../base/address.ts';
 import { asBytes, Config, SECRET, type Setting } from '../config/config.ts';
-import type { Directives, DirectiveValue } from '../index.ts';
 import { type OpenLog, openLog } from '../platform/os/log.ts';
 import { bindsOf } from '../server/client-ports.ts';
-import { addressOf } from '../services/keyspace/endpoints.ts';
+import type { Directives, DirectiveValue } from './api.ts';
 
 /** An embedded server listens only on loopback, unless `bind` says otherwise. */
 export const HOST = '127.0.0.1';

@@ -1,8 +1,8 @@
 /** Implements `start()`, which runs one server inside the current process. */
 
 import { hasPeers } from '../config/cluster-directives.ts';
-import type { Directives, RunningServer } from '../index.ts';
 import { engineOf } from '../serve.ts';
+import type { Directives, RunningServer } from './api.ts';
 import { configOf, hostOf, logOf, urlOf } from './directives.ts';
 import { HeldPorts } from './held-ports.ts';
 import { HostedNode } from './hosted-node.ts';

@@ -1,7 +1,7 @@
 /** Validates the numbers of nodes and sites that are passed to `startCluster()`. */
 import { GrammeError } from '../base/errors.ts';
 import { siteNames } from '../cli/local-sites.ts';
-import type { ClusterShape } from '../index.ts';
+import type { ClusterShape } from './api.ts';
 
 export const MAX_NODES = 16;
 const USUAL_NODES = 3;

@@ -1,5 +1,7 @@
 /** Implements the Lua library `bit`, which has the 32-bit operations of LuaBitOp 1.0.2. */
-import type { HostFunction, Machine } from './machine.ts';
+
+import type { Machine } from './machine.ts';
+import type { HostFunction } from './value-writer.ts';
 
 export function bitLibrary(m: Machine): Record<string, HostFunction> {
   /** Returns argument `i` modulo 2^32, rounded to the nearest integer. Ties are rounded to even. */

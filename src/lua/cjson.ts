@@ -5,20 +5,11 @@
  * makes no difference which node runs a script.
  */
 import { formatDigits } from '../base/double.ts';
-import {
-  BOOLEAN,
-  GLOBALS,
-  type HostFunction,
-  MAX_INT,
-  type Machine,
-  NIL,
-  NUMBER,
-  POINTER,
-  STRING,
-  TABLE,
-} from './machine.ts';
+import { BOOLEAN, GLOBALS, MAX_INT, NIL, NUMBER, POINTER, STRING, TABLE } from './layout.ts';
+import type { Machine } from './machine.ts';
 import { parsed, parseNumber } from './numbers.ts';
 import { Output } from './output.ts';
+import type { HostFunction } from './value-writer.ts';
 
 const TYPE_NAMES = ['nil', 'boolean', 'userdata', 'number', 'string', 'table', 'function', 'userdata', 'thread'];
 /** A table whose metatable has this field is an array, even if it is empty. */

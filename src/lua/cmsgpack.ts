@@ -1,6 +1,8 @@
 /** Implements the Lua library `cmsgpack`, which encodes and decodes MessagePack like lua-cmsgpack 0.4.0. */
-import { BOOLEAN, type HostFunction, MAX_INT, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
+import { BOOLEAN, MAX_INT, NUMBER, STRING, TABLE } from './layout.ts';
+import type { Machine } from './machine.ts';
 import type { Output } from './output.ts';
+import type { HostFunction } from './value-writer.ts';
 
 /** A table nested deeper than this is written as nil, as there may be a cycle. */
 export const MAX_NESTING = 16;

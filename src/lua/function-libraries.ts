@@ -5,7 +5,8 @@
  * only `redis` with `register_function`. Afterwards it has all the globals of scripts.
  */
 import { ScriptError, type ScriptFunction } from '../ports/script-vm.ts';
-import { FUNCTION, GLOBALS, type Machine, REGISTRY, STRING, TABLE } from './machine.ts';
+import { FUNCTION, GLOBALS, REGISTRY, STRING, TABLE } from './layout.ts';
+import type { Machine } from './machine.ts';
 import { REDIS_CONSTANTS, type RedisApi, VALKEY_NAME } from './redis-api.ts';
 import type { Replies } from './replies.ts';
 import type { Sandbox } from './sandbox.ts';

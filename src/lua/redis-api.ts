@@ -4,8 +4,10 @@ import { LUA_LOG_BYTES } from '../base/limits.ts';
 import { REDIS_VERSION } from '../base/version.ts';
 import type { ScriptBytes, ScriptHost } from '../ports/script-vm.ts';
 import { Argv } from '../resp/argv.ts';
-import { type HostFunction, type Machine, NUMBER, STRING } from './machine.ts';
+import { NUMBER, STRING } from './layout.ts';
+import type { Machine } from './machine.ts';
 import { ERROR, errorText, type Replies } from './replies.ts';
+import type { HostFunction } from './value-writer.ts';
 
 const REPL_ALL = 3;
 const LOG_WARNING = 3;

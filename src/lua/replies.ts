@@ -3,7 +3,8 @@ import { textOf } from '../base/bytes.ts';
 import { formatDigits, formatDouble, parseDouble } from '../base/double.ts';
 import type { ScriptBytes } from '../ports/script-vm.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
-import { BOOLEAN, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
+import { BOOLEAN, NUMBER, STRING, TABLE } from './layout.ts';
+import type { Machine } from './machine.ts';
 import { toInt64 } from './numbers.ts';
 
 /** The deepest nesting of tables in a reply. Redis stops at the end of Lua's stack. */

@@ -5,20 +5,10 @@
  */
 import { SeededNumbers } from '../base/seeded-numbers.ts';
 import type { Cjson } from './cjson.ts';
-import {
-  GLOBALS,
-  type HostFunction,
-  MAX_INT,
-  type Machine,
-  NIL,
-  NUMBER,
-  POINTER,
-  REGISTRY,
-  STRING,
-  TABLE,
-  THREAD,
-} from './machine.ts';
+import { GLOBALS, MAX_INT, NIL, NUMBER, POINTER, REGISTRY, STRING, TABLE, THREAD } from './layout.ts';
+import type { Machine } from './machine.ts';
 import { toInt64, toUint64 } from './numbers.ts';
+import type { HostFunction } from './value-writer.ts';
 
 const REMOVED = ['dofile', 'loadfile', 'print', 'getfenv', 'setfenv', 'newproxy'];
 /** The most results that a C function may put on Lua's stack. */

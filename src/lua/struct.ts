@@ -2,9 +2,11 @@
  * Implements the Lua library `struct`, which packs C structures into strings. It behaves like Roberto Ierusalimschy's
  * library on a little-endian machine with 64 bits.
  */
-import { type HostFunction, MAX_INT, type Machine } from './machine.ts';
+import { MAX_INT } from './layout.ts';
+import type { Machine } from './machine.ts';
 import { toUint64 } from './numbers.ts';
 import type { Output } from './output.ts';
+import type { HostFunction } from './value-writer.ts';
 
 const MAX_INTEGER_BYTES = 32;
 const MAX_ALIGNMENT = 8;

@@ -23,23 +23,14 @@ import { bitLibrary } from './bit.ts';
 import { Cjson } from './cjson.ts';
 import { cmsgpackLibrary } from './cmsgpack.ts';
 import { FunctionLibraries, type RegisteredFunction } from './function-libraries.ts';
-import {
-  BOOLEAN,
-  type HostFunction,
-  LUA_ERROR,
-  Machine,
-  NIL,
-  NO_MEMORY,
-  REGISTRY,
-  STRING,
-  StuckCallError,
-  TABLE,
-} from './machine.ts';
+import { BOOLEAN, NIL, REGISTRY, STRING, TABLE } from './layout.ts';
+import { Machine, StuckCallError } from './machine.ts';
 import { KEPT_BYTES, Output } from './output.ts';
 import { REDIS_CONSTANTS, RedisApi, VALKEY_NAME } from './redis-api.ts';
 import { Replies } from './replies.ts';
 import { Random, Sandbox } from './sandbox.ts';
 import { structLibrary } from './struct.ts';
+import { type HostFunction, LUA_ERROR, NO_MEMORY } from './value-writer.ts';
 
 /** The registry indexes of the script's coroutine and of the compiled scripts. */
 const THREAD = 1;

@@ -1,9 +1,6 @@
 /** The interface for registering metrics. Values are read when they are scraped, so hot paths never push them. */
 export interface Metrics {
-  /** Registers a value that is computed when it is scraped. */
-  gauge(name: string, help: string, read: () => number): void;
-  counter(name: string, help: string, read: () => number): void;
-  /** Registers a gauge or a counter with labels, whose set of samples may change between scrapes. */
+  /** Registers a gauge or a counter. It may have labels, and its set of samples may change between scrapes. */
   gauges(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void;
   counters(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void;
   /** Registers a histogram, or one histogram for each set of labels. */

@@ -7,10 +7,11 @@ import assert from 'node:assert/strict';
 import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import * as fc from 'fast-check';
+import { splitInline } from '../base/inline.ts';
 import { parseInteger } from '../base/integer.ts';
 import { MAX_COMMAND_ARGS, MAX_INLINE_BYTES } from '../base/limits.ts';
 import { Argv } from './argv.ts';
-import { HTTP, INCOMPLETE, INVALID, RequestParser, splitInline, TLS } from './parser.ts';
+import { HTTP, INCOMPLETE, INVALID, RequestParser, TLS } from './parser.ts';
 
 // it has no types
 const OracleParser = createRequire(import.meta.url)('redis-parser');

@@ -11,6 +11,7 @@
  */
 
 import { beginsWithHello } from '../base/bus-hello.ts';
+import { splitInline } from '../base/inline.ts';
 import { parseInteger } from '../base/integer.ts';
 import {
   DEFAULT_MAX_BULK_BYTES,
@@ -241,64 +242,4 @@ function isHttp(words: readonly string[]): boolean {
   // the second letter of both
   if ((first.charCodeAt(1) | 32) !== O) return false;
   return /^(post|host:)$/i.test(first);
-}
-
-const ESCAPES: Record<string, string> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' };
-
-/** Splits as redis-cli's quoting does: "..." with escapes, '...' with \' alone. Null when quotes don't balance. */
-export function splitInline(line: string): string[] | null {
-  const words: string[] = [];
-  let i = 0;
-  const n = line.length;
-  for (;;) {
-    while (i < n && isSpace(line.charCodeAt(i))) i++;
-    // what reads the line as C does stops at a zero byte
-    if (i >= n || line[i] === '\0') return words;
-    let word = '';
-    let quote = '';
-    for (;;) {
-      if (i >= n) {
-        if (quote !== '') return null;
-        break;
-      }
-      const c = line[i];
-      if (c === quote) {
-        if (i + 1 < n && !isSpace(line.charCodeAt(i + 1))) return null;
-        i++;
-        break;
-      }
-      if (quote === '"') {
-        if (c === '\\' && line[i + 1] === 'x' && /^[0-9a-fA-F]{2}$/.test(line.slice(i + 2, i + 4))) {
-          word += String.fromCharCode(Number.parseInt(line.slice(i + 2, i + 4), 16));
-          i += 4;
-          continue;
-        }
-        if (c === '\\' && i + 1 < n) {
-          word += ESCAPES[line[i + 1]] ?? line[i + 1];
-          i += 2;
-          continue;
-        }
-      } else if (quote === "'") {
-        if (c === '\\' && line[i + 1] === "'") {
-          word += "'";
-          i += 2;
-          continue;
-        }
-      } else {
-        if (isSpace(line.charCodeAt(i)) || c === '\0') break;
-        if (c === '"' || c === "'") {
-          quote = c;
-          i++;
-          continue;
-        }
-      }
-      word += c;
-      i++;
-    }
-    words.push(word);
-  }
-}
-
-function isSpace(c: number): boolean {
-  return c === 32 || (c >= 9 && c <= 13);
 }

@@ -4,13 +4,13 @@
  * the history.
  */
 
+import { addressOf } from '../base/address.ts';
 import { VERSION } from '../base/version.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { hasSingleCoordinator } from '../commands/admin/vitals.ts';
 import { groupsOf } from '../commands/cluster/groups.ts';
 import { clusterOf, stateOf } from '../commands/cluster/ring-facts.ts';
 import type { Server } from '../services/context.ts';
-import { addressOf } from '../services/keyspace/endpoints.ts';
 import type { EventKind } from '../services/stats/history.ts';
 
 const POLL_MS = 500;

@@ -6,9 +6,11 @@
  * also lists the partitions that this node coordinates, so no node needs to know another site's ring. The list of sites
  * and the flush floors (the timestamps of each database's latest flush) are sent whenever they change.
  */
+
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import { writeFloors } from '../cluster/consensus/encoding.ts';
 import { Listeners } from '../cluster/events/cluster-events.ts';
+import { RareWarnings } from '../ports/rare-warnings.ts';
 import { isFormerMember, OwnSiteError, SiteAdmission } from './admission.ts';
 import { Delivery } from './delivery.ts';
 import { messageOf, type SiteDeps } from './deps.ts';
@@ -32,9 +34,9 @@ const COMPLAINT_MS = 60_000;
 
 interface Introduction {
   next: number;
-  /** The reason why the node is not admitted. `loggedAt` is when that reason was logged, in monotonic ms. */
+  /** The reason why the node is not admitted. */
   refusal: string;
-  loggedAt: number;
+  readonly warnings: RareWarnings;
 }
 
 export interface Unreached {
@@ -232,7 +234,7 @@ export class SiteLinks {
 
   private introduce(node: RemoteNode, now: number): void {
     const { clock, random, log } = this.deps;
-    const state = this.introductions.get(node) ?? { next: 0, refusal: '', loggedAt: 0 };
+    const state = this.introductions.get(node) ?? { next: 0, refusal: '', warnings: new RareWarnings(COMPLAINT_MS) };
     this.introductions.set(node, state);
     if (now < state.next) return;
     state.next = Number.POSITIVE_INFINITY;
@@ -241,8 +243,8 @@ export class SiteLinks {
       const isOwn = error instanceof OwnSiteError;
       state.next = time + (isOwn ? COMPLAINT_MS : REFUSED_MS * (0.5 + random.next()));
       if (isOwn || !node.isLinked || node.site !== null) return;
-      if (why === state.refusal && time - state.loggedAt < COMPLAINT_MS) return;
-      Object.assign(state, { refusal: why, loggedAt: time });
+      state.refusal = why;
+      if (!state.warnings.isDue(time, 'refusal', why)) return;
       log.warn(
         { address: node.link.address, why },
         'the link to a node of another site was refused, and is retried. See DYNAMO SITES',

@@ -3,8 +3,10 @@
  * the beginning of a long reply and then closes. To show replies as `redis-cli` does, it distinguishes status replies
  * from strings, and keeps all digits of an integer.
  */
+
 import type { Socket } from 'node:net';
 import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
+import { encode } from '../../connect/wire/values.ts';
 import { ByteStream, EarlyEndError } from './byte-stream.ts';
 import type { Reply, Words } from './connection.ts';
 import { inWords } from './dial.ts';
@@ -92,7 +94,7 @@ export class BoundedConnection {
   send(timeoutMs: number, args: readonly string[]): Promise<BoundedReply> {
     const giveUp = () => this.socket.destroy(new Error(`no answer in ${timeoutMs / 1000} s`));
     const timer = timeoutMs > 0 ? setTimeout(giveUp, timeoutMs) : undefined;
-    this.socket.write(`*${args.length}\r\n${args.map((a) => `$${a.length}\r\n${a}\r\n`).join('')}`, 'latin1');
+    this.socket.write(encode(args));
     return this.next().finally(() => clearTimeout(timer));
   }
 

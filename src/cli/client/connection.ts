@@ -4,9 +4,11 @@
  *
  * That parser is not hardened against hostile input. This is acceptable because the operator chooses the server.
  */
+
 import type * as net from 'node:net';
 import { setImmediate } from 'node:timers/promises';
 import RedisParser from 'redis-parser';
+import { encode } from '../../connect/wire/values.ts';
 import { type DialTarget, dial, inWords } from './dial.ts';
 
 /** One argument of a command, or a list of any number of them. */
@@ -145,14 +147,13 @@ export class ToolConnection {
         this.silentSince = performance.now();
         ToolConnection.busy.add(this);
       }
-      const encoding = this.bytes ? 'latin1' : 'utf8';
-      const parts = args.flat().map((a) => `$${Buffer.byteLength(a, encoding)}\r\n${a}\r\n`);
+      const command = encode(args.flat(), this.bytes ? 'latin1' : 'utf8');
       // All commands of one tick are sent in one write.
       if (this.socket.writableCorked === 0) {
         this.socket.cork();
         process.nextTick(() => this.socket.uncork());
       }
-      this.socket.write(`*${parts.length}\r\n${parts.join('')}`, encoding);
+      this.socket.write(command);
     });
   }
 

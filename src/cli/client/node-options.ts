@@ -5,8 +5,8 @@
 
 import { isUtf8 } from 'node:buffer';
 import { type Command, Option } from 'commander';
+import { hostAndPort } from '../../base/address.ts';
 import { maxOf } from '../../base/lists.ts';
-import { hostAndPort } from '../../services/keyspace/endpoints.ts';
 import { type Reply, ToolConnection } from './connection.ts';
 import type { DialTarget } from './dial.ts';
 import type { TlsChoices } from './dial-tls.ts';
@@ -171,7 +171,7 @@ export function loginOf({ user, password }: Pick<Target, 'user' | 'password'>): 
  * @param address the other node's `host:port`, as `DYNAMO RING` reports it
  */
 export function placeOf(target: Target, address?: string): DialTarget {
-  const { host, port } = address === undefined ? target : splitAddress(address);
+  const { host, port } = address === undefined ? target : hostAndPort(address);
   return { host, port: Number(port), isSecure: target.tls === true, tls: target, named: target.host };
 }
 
@@ -203,9 +203,6 @@ export async function withNode<T>(
     node.close();
   }
 }
-
-/** Splits `host:port`; an IPv6 address is in brackets. */
-export const splitAddress = hostAndPort;
 
 export type Fields = Record<string, Reply>;
 

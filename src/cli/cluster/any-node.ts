@@ -6,18 +6,9 @@
  * forget the list, and a command must then not reach the former cluster.
  */
 import type { Command } from 'commander';
-import { formatAddress } from '../../base/address.ts';
+import { formatAddress, hostAndPort } from '../../base/address.ts';
 import type { ToolConnection } from '../client/connection.ts';
-import {
-  CONNECT_MS,
-  infoFields,
-  listOf,
-  pairs,
-  printProgress,
-  splitAddress,
-  type Target,
-  withNode,
-} from '../client/node-options.ts';
+import { CONNECT_MS, infoFields, listOf, pairs, printProgress, type Target, withNode } from '../client/node-options.ts';
 import { UsageError } from '../client/usage-error.ts';
 import { hasMajority, NO_MAJORITY } from './majority.ts';
 import { whyNotReady } from './ping.ts';
@@ -80,7 +71,7 @@ export function atAnyNode(command: Command, concernsCluster = (_options: Record<
     if (isNamed || argument !== undefined || !target.url || !concernsCluster(command.opts())) return;
     const addresses = candidatesFor(target);
     if (addresses.length === 1) return;
-    const { host, port } = splitAddress(await chooseNode(target, addresses));
+    const { host, port } = hostAndPort(await chooseNode(target, addresses));
     command.setOptionValue('host', host).setOptionValue('port', String(port));
   });
 }

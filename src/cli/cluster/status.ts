@@ -3,6 +3,7 @@
  * has its own view of the others.
  */
 
+import { hostAndPort } from '../../base/address.ts';
 import { pushAll, sumOf } from '../../base/lists.ts';
 import { percent } from '../../ring/plan.ts';
 import { shortId, stateWords, warningCount } from '../../status/health.ts';
@@ -15,7 +16,6 @@ import {
   pairs,
   printLine,
   sayJson,
-  splitAddress,
   type Target,
   table,
   withNode,
@@ -156,7 +156,7 @@ export async function statusOf(
         answered.set(String(about['id']), answers);
         return nodeStatus(about, answers, '');
       } catch (error) {
-        return nodeStatus(about, null, await whyNot(splitAddress(address).host, error));
+        return nodeStatus(about, null, await whyNot(hostAndPort(address).host, error));
       }
     }),
   );

@@ -8,7 +8,7 @@
  */
 
 import type { Socket } from 'node:net';
-import { splitInline } from '../../resp/parser.ts';
+import { splitInline } from '../../base/inline.ts';
 import { BoundedConnection } from '../client/bounded-connection.ts';
 import type { Words } from '../client/connection.ts';
 import { Refused } from './http.ts';

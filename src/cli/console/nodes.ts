@@ -4,11 +4,11 @@
  */
 
 import type { Socket } from 'node:net';
+import { addressOf, hostAndPort } from '../../base/address.ts';
 import { bytesOf } from '../../config/file-text.ts';
-import { addressOf } from '../../services/keyspace/endpoints.ts';
 import { type Reply, ToolConnection, type Words } from '../client/connection.ts';
 import { dial } from '../client/dial.ts';
-import { type Address, CONNECT_MS, splitAddress } from '../client/node-options.ts';
+import { type Address, CONNECT_MS } from '../client/node-options.ts';
 import { askForAllKeys } from '../copy/key-reader.ts';
 import { OwnWork, SentCommands } from './own-work.ts';
 
@@ -110,7 +110,7 @@ export class Nodes {
   private async connect<C extends Asked>(address: string, over: (socket: Socket, ownWork: OwnWork) => C): Promise<C> {
     const { user, password } = this.address;
     const login = user === '' ? [password] : [user, password];
-    const node = over(await dial({ ...this.address, ...splitAddress(address) }, CONNECT_MS), this.ownWorkAt(address));
+    const node = over(await dial({ ...this.address, ...hostAndPort(address) }, CONNECT_MS), this.ownWorkAt(address));
     try {
       // A user without a password must log in too, or the connection would have the rights of the default user.
       if (login.join('') !== '') await ask(node, 'AUTH', login.map(bytesOf));

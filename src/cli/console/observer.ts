@@ -3,13 +3,14 @@
  * Each node's last response is kept, so that the page can show since when a node has been unreachable.
  */
 import { resolve } from 'node:path';
+import { hostAndPort } from '../../base/address.ts';
 import { shellWord } from '../../platform/os/start-command.ts';
 import { joinGroups, KeyGroups, NO_GROUPS } from '../../ring/key-groups.ts';
 import { type AllWell, allWell, type Seen, type SeenNode, shortId } from '../../status/health.ts';
 import type { Drawn } from '../../status/markup.ts';
 import { byAddress, drawRing } from '../../status/ring-svg.ts';
 import type { Reply, Words } from '../client/connection.ts';
-import { type Address, type Fields, listOf, pairs, splitAddress } from '../client/node-options.ts';
+import { type Address, type Fields, listOf, pairs } from '../client/node-options.ts';
 import { eventWords, mergeEvents, type NodeEvents } from '../cluster/events.ts';
 import { prefixWord } from '../cluster/group-advice.ts';
 import { groupChangeWords } from '../cluster/group-change.ts';
@@ -291,7 +292,7 @@ function keyGroupsOf(groups: readonly ListedGroup[]): KeyGroups {
  * GRAMME_PASSWORD.
  */
 export function targetOf(address: string, { user, isSecure, tls = {} }: Address): string {
-  const { host, port } = splitAddress(address);
+  const { host, port } = hostAndPort(address);
   const { cacert, cacertdir, cert, key, sni, insecure, tlsCiphers, tlsCiphersuites } = isSecure ? tls : {};
   const files = Object.entries({ cacert, cacertdir, cert, key }).map(([name, file]) => [name, file && resolve(file)]);
   const options = {

@@ -72,7 +72,10 @@ export class EarlyExpiries {
   private readonly deadlines = new KeyNumbers();
   /** The same for fields, by the number of their hash and their name. */
   private readonly fieldDeadlines = new KeyNumbers();
-  /** A number for each hash that has had deadlines of fields. It moves with the hash, and a new value gets another. */
+  /**
+   * The number of each hash whose fields have had deadlines, by its key. A renamed or moved hash keeps its number, and
+   * a new hash at the same key gets another, so `fieldDeadlines` need not change in either case.
+   */
   private readonly hashes = new KeyNumbers();
   private lastHash = 0;
   /** True once keys may have vanished without a command that names them, so that their deadlines are outdated. */

@@ -5,15 +5,19 @@
  * must therefore ask the node which members it reaches.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
+import { hostAndPort } from '../../base/address.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { dial } from '../client/dial.ts';
-import { type Address, infoFields, listOf, pairs, splitAddress } from '../client/node-options.ts';
+import { type Address, infoFields, listOf, pairs } from '../client/node-options.ts';
 import { login } from '../copy/key-reader.ts';
 
 /** The timeout for a member to accept a connection, and for a node to reply, in ms. */
 const PROBE_MS = 1000;
 const ANSWER_MS = 5000;
-/** A stopping node accepts connections for a moment. So an absent member counts as cut off only after this many ms. */
+/**
+ * A member that the others don't reach may have taken writes alone if it has accepted connections for this many ms.
+ * A shorter time means nothing, because a node that stops also accepts connections for a moment.
+ */
 const APART_MS = 3000;
 /** A voter applies the writes of a key group with the next heartbeat. This is more than its interval, in ms. */
 const GROUP_LAG_MS = 300;
@@ -50,7 +54,7 @@ export class GrammeNodes {
   }
 
   private at(address: string): Address {
-    return { ...this.named, ...splitAddress(address) };
+    return { ...this.named, ...hostAndPort(address) };
   }
 
   /**

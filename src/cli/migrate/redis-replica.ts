@@ -1,7 +1,9 @@
 /**
  * Connects to a running Redis server as a replica: it gets a snapshot, and then every command that changes something.
  */
+
 import type * as net from 'node:net';
+import { encode } from '../../connect/wire/values.ts';
 import { ByteStream } from '../client/byte-stream.ts';
 import { ToolConnection } from '../client/connection.ts';
 import { dial } from '../client/dial.ts';
@@ -83,7 +85,7 @@ export class RedisReplica {
   }
 
   private send(...args: string[]): void {
-    this.socket.write(`*${args.length}\r\n${args.map((a) => `$${Buffer.byteLength(a)}\r\n${a}\r\n`).join('')}`);
+    this.socket.write(encode(args, 'utf8'));
   }
 
   /**

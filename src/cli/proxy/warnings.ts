@@ -1,5 +1,7 @@
 /** Thousands of clients may meet the same trouble at once, so the proxy does not repeat a warning for each. */
+
 import type { Log } from '../../ports/log.ts';
+import { RareWarnings } from '../../ports/rare-warnings.ts';
 
 /** A warning about one subject is repeated after this many ms at the earliest. */
 const REPEAT_MS = 60_000;
@@ -8,10 +10,8 @@ const REPEAT_MS = 60_000;
 export type Warn = (subject: string, text: string) => void;
 
 export function rareWarnings(log: Log): Warn {
-  const quietUntil = new Map<string, number>();
+  const warnings = new RareWarnings(REPEAT_MS);
   return (subject, text) => {
-    if (performance.now() < (quietUntil.get(subject) ?? 0)) return;
-    quietUntil.set(subject, performance.now() + REPEAT_MS);
-    log.warn({}, text);
+    if (warnings.isDue(performance.now(), subject)) log.warn({}, text);
   };
 }

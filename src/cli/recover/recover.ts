@@ -23,13 +23,13 @@
  * is empty, has consumer groups, or has lost its last entry.
  */
 import * as fs from 'node:fs';
+import { addressOf, hostAndPort } from '../../base/address.ts';
 import { ACTOR_BYTES, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { intervalsOf } from '../../commands/cluster/agreement.ts';
 import type { Item } from '../../crdt/core/items.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { PRIVATE_FILE_MODE } from '../../platform/os/backup-permissions.ts';
-import { addressOf } from '../../services/keyspace/endpoints.ts';
 import type { Reply, ToolConnection, Words } from '../client/connection.ts';
 import {
   addressIn,
@@ -38,7 +38,6 @@ import {
   pairs,
   printable,
   printProgress,
-  splitAddress,
   type Target,
   targetIn,
 } from '../client/node-options.ts';
@@ -160,7 +159,7 @@ class ClusterConnection {
   }
 
   static async open(to: string, options: RecoverOptions): Promise<ClusterConnection> {
-    const { host, port } = splitAddress(to);
+    const { host, port } = hostAndPort(to);
     const isUrl = addressIn(to) !== null;
     if (!isUrl && (host === '' || port === 0)) throw new UsageError(`--to takes HOST:PORT or a URL, not '${to}'`);
     const target = { ...options, ...(isUrl ? targetIn(to) : { host, port: String(port) }) };

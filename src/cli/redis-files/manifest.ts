@@ -4,7 +4,7 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { splitInline } from '../../resp/parser.ts';
+import { splitInline } from '../../base/inline.ts';
 
 export const MANIFEST = '.manifest';
 /** Redis writes a new manifest under a name with this prefix, and then renames it. */

@@ -13,6 +13,7 @@
  */
 
 import { ByteReader } from '../../base/bytes.ts';
+import { RareWarnings } from '../../ports/rare-warnings.ts';
 import { claim } from '../../ring/claim.ts';
 import type { Member } from '../../ring/layout.ts';
 import { CLOSE_TEXTS } from '../bus/handshake.ts';
@@ -83,7 +84,7 @@ export class Join {
   private linksChangedAt = 0;
   private asking = false;
   private nextAsk = 0;
-  private waitLoggedAt = 0;
+  private readonly waitWarnings = new RareWarnings(TELL_AGAIN_MS);
 
   constructor(deps: MembershipDeps, options: JoinOptions, membership: MembershipView) {
     this.deps = deps;
@@ -305,10 +306,8 @@ export class Join {
 
   /** Logs why this node is waiting to join. An unchanged reason is logged at most once per `TELL_AGAIN_MS`. */
   private logWait(why: string): void {
-    const now = this.deps.clock.monotonic();
-    if (why === this.waitReason && now - this.waitLoggedAt < TELL_AGAIN_MS) return;
     this.waitReason = why;
-    this.waitLoggedAt = now;
+    if (!this.waitWarnings.isDue(this.deps.clock.monotonic(), 'join', why)) return;
     this.deps.log.warn({}, `waiting to join a cluster: ${why}`);
   }
 

@@ -3,7 +3,7 @@
 import { formatDouble } from '../../base/double.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { BadRule, CATEGORIES, hasBlanks, type Selector } from '../../connection/acl-rules.ts';
-import type { User } from '../../connection/users.ts';
+import type { User } from '../../connection/user.ts';
 import { Argv } from '../../resp/argv.ts';
 import { settingOfUser } from '../../services/metadata/setting-entries.ts';
 import { denialOf, explained } from '../core/acl-check.ts';

@@ -13,7 +13,8 @@ import { type CommandContext, type CommandSpec, family } from '../core/command.t
 import { container, helpCommand } from '../core/help.ts';
 import { replyModules } from '../core/modules.ts';
 import { deferOk, replyValue } from '../core/reply-values.ts';
-import { lastSave, leftoverNames } from './info.ts';
+import { lastSave } from './info.ts';
+import { leftoverNames } from './info-node.ts';
 
 const NO_SHUTDOWN = new ReplyError('ERR No shutdown in progress.');
 const NO_JOURNAL = new ReplyError('ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.');
@@ -80,7 +81,7 @@ async function makeDurable(c: Pick<CommandContext, 'keys' | 'server'>): Promise<
 
 /** Throws while Redis's files lie in `dir`, because the caller would take them for what it has just saved. */
 function refuseBesideLeftovers(c: CommandContext): void {
-  const names = leftoverNames(c);
+  const names = leftoverNames(c.server);
   if (names !== '')
     throw new OwnError(
       `ERR Gramme does not update Redis's files (${names}), so a copy of them has old data. Make backups with 'gramme backup', and move these files out of the data directory`,

@@ -3,7 +3,7 @@ import { HASH, LIST, SET, STRING, ZSET } from '../../crdt/core/kinds.ts';
 import { LengthWalk } from '../../services/stats/key-lengths.ts';
 import { measure } from '../cluster/measurements.ts';
 import type { CommandContext } from '../core/command.ts';
-import type { Fields } from './vitals.ts';
+import type { Fields } from './figures.ts';
 
 const NAMES = [
   [STRING, 'strings_sizes'],

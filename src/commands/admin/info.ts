@@ -1,22 +1,21 @@
 /**
  * Implements `INFO`, with Redis's sections and fields plus Gramme's own section `# Dynamo`. Monitoring tools read
  * fields by name. So fields for features that Gramme lacks (forks, Redis replicas, defragmentation) are included too,
- * with the value that means "none".
+ * with the value that means "none". This file has Redis's fields, and `figures.ts` explains where Gramme's own are.
  */
 
-import { maxOf } from '../../base/lists.ts';
-import { REDIS_VERSION, VERSION } from '../../base/version.ts';
-import { bytesOf } from '../../config/file-text.ts';
+import { maxOf, pushAll } from '../../base/lists.ts';
+import { REDIS_VERSION } from '../../base/version.ts';
 import { CHANNEL, PATTERN, SHARD } from '../../connection/subscriptions.ts';
 import type { Server } from '../../services/context.ts';
-import { whyNotReady } from '../../services/writability.ts';
-import { clusterEnabled, clusterSize, knownNodes } from '../cluster/cluster.ts';
+import { clusterEnabled } from '../cluster/cluster.ts';
 import { sentinelInfo } from '../cluster/sentinel.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { MODULE_VERSION, MODULES } from '../core/modules.ts';
-import { dynamoSection } from './info-dynamo.ts';
+import type { Fields } from './figures.ts';
+import { DYNAMO_FIGURES } from './info-dynamo.ts';
 import { keysizesSection } from './info-keysizes.ts';
-import { diskFields, eventFields, type Fields } from './vitals.ts';
+import { leftoverNames, NODE_FIGURES as OWN } from './info-node.ts';
 
 /** Formats a number of bytes for people, such as `1.50M`. */
 export function humanBytes(n: number): string {
@@ -52,7 +51,8 @@ function listeners({ config }: Server): Fields {
   return fields;
 }
 
-function serverSection({ server, now, client }: CommandContext): Fields {
+function serverSection(c: CommandContext): Fields {
+  const { server, now, client } = c;
   const { host, config } = server;
   const uptime = Math.max(0, Math.floor((now - server.startedMs) / 1000));
   const bits = host.arch.includes('64') ? 64 : 32;
@@ -62,18 +62,18 @@ function serverSection({ server, now, client }: CommandContext): Fields {
     ['redis_git_dirty', 0],
     ['redis_build_id', '0'],
     ['redis_mode', client.isSentinel ? 'sentinel' : clusterEnabled(server) ? 'cluster' : 'standalone'],
-    ['gramme_version', VERSION],
+    ...OWN.version.fields(c),
     ['os', host.os],
     ['arch_bits', bits],
     ['monotonic_clock', 'POSIX clock_gettime'],
     ['multiplexing_api', 'libuv'],
     ['atomicvar_api', 'none'],
     ['gcc_version', '0.0.0'],
-    ['runtime', host.runtime],
+    ...OWN.runtime.fields(c),
     ['process_id', host.pid],
     ['process_supervised', config.get('supervised')],
     ['run_id', server.runId],
-    ['node_id', server.nodeId],
+    ...OWN.id.fields(c),
     ['tcp_port', config.num(client.isSentinel ? 'sentinel-port' : 'port')],
     ['server_time_usec', Math.floor(now * 1000)],
     ['uptime_in_seconds', uptime],
@@ -83,16 +83,15 @@ function serverSection({ server, now, client }: CommandContext): Fields {
     ['lru_clock', Math.floor(now / 1000) & 0xffffff],
     ['executable', host.executable],
     ['config_file', config.file],
-    ['start_command', Buffer.from(host.startCommand ?? '').latin1Slice()],
+    ...OWN.startCommand.fields(c),
     ['io_threads_active', 0],
-    ['availability_zone', config.get('availability-zone') || config.get('cluster-zone')],
+    ...OWN.zone.fields(c),
     ...listeners(server),
   ];
 }
 
-function clientsSection({ server, now }: CommandContext): Fields {
-  const { untilMs, writesOnly } = server.clientPause;
-  const pausedMs = Math.max(0, Math.ceil(untilMs - now));
+function clientsSection(c: CommandContext): Fields {
+  const { server } = c;
   const { census, watchedKeys } = server;
   const waits = server.waits();
   let blocked = waits.clients;
@@ -113,17 +112,14 @@ function clientsSection({ server, now }: CommandContext): Fields {
     ['total_watched_keys', watchedKeys.keyCount],
     ['total_blocking_keys', waits.keys],
     ['total_blocking_keys_on_nokey', waits.neededKeys],
-    ['paused_reason', pausedMs === 0 ? 'none' : 'client_pause'],
-    ['paused_actions', pausedMs === 0 ? 'none' : writesOnly ? 'write' : 'all'],
-    ['paused_timeout_milliseconds', pausedMs],
-    ['sessions', server.sessions.stats.open],
-    ['sessions_opened', server.sessions.stats.opened],
-    ...Object.entries(server.sessions.verdicts).map(([kind, count]): Fields[number] => [`verdicts_${kind}`, count]),
-    ...Object.entries(server.stats.waiting).map(([reason, count]): Fields[number] => [`waiting_${reason}`, count]),
+    ...OWN.pause.fields(c),
+    ...OWN.sessions.fields(c),
+    ...OWN.waits.fields(c),
   ];
 }
 
-function memorySection({ server }: CommandContext): Fields {
+function memorySection(c: CommandContext): Fields {
+  const { server } = c;
   const { used, rss, peak, keys } = memoryUse(server);
   const { host, config } = server;
   const total = host.totalMemoryBytes();
@@ -183,7 +179,7 @@ function memorySection({ server }: CommandContext): Fields {
     ['mem_aof_buffer', 0],
     ['mem_allocator', 'v8'],
     ['mem_overhead_db_hashtable_rehashing', 0],
-    ['mem_heap_limit', host.heapLimitBytes()],
+    ...OWN.heap.fields(c),
     ['active_defrag_running', 0],
     ['lazyfree_pending_objects', 0],
     ['lazyfreed_objects', server.stats.lazyFreed],
@@ -201,27 +197,16 @@ export function lastSave({ server, now }: CommandContext): number {
   return leftovers.length === 0 ? now : maxOf(leftovers.map(({ changedMs }) => changedMs));
 }
 
-/** Returns the names of Redis's files in `dir` as one line of bytes, which is empty if there are none. */
-export function leftoverNames({ server }: CommandContext): string {
-  const names = server.config.leftovers().map(({ name }) => name);
-  return bytesOf(names.join(', ')).replace(/[\r\n]/g, ' ');
-}
-
 function persistenceSection(c: CommandContext): Fields {
   const { server } = c;
   const { journal, checkpointer } = server.store;
   const { events, saved } = server.keys.stats;
-  const notReady = whyNotReady(server);
-  const leftovers = leftoverNames(c);
+  const leftovers = leftoverNames(server);
   return [
     ['loading', server.allKeys.isWaiting ? 1 : 0],
     ['async_loading', 0],
-    ['ready', notReady === null ? 1 : 0],
-    ['not_ready', notReady ?? ''],
-    ['cluster_trouble', server.whyIncomplete ?? ''],
-    ['clock_trouble', server.clockTrouble ?? ''],
-    ['clock_error_ms', Math.round(server.store.time.wallErrorMs)],
-    ['redis_files', leftovers],
+    ...OWN.readiness.fields(c),
+    ...OWN.troubles.fields(c),
     ['current_cow_peak', 0],
     ['current_cow_size', 0],
     ['current_cow_size_age', 0],
@@ -248,8 +233,8 @@ function persistenceSection(c: CommandContext): Fields {
     ['aof_rewrites', 0],
     ['aof_rewrites_consecutive_failures', 0],
     ['aof_last_write_status', journal.failure === null ? 'ok' : 'err'],
-    ['disk_trouble', journal.failure ?? ''],
-    ...diskFields(server),
+    ...OWN.diskTrouble.fields(c),
+    ...OWN.disk.fields(c),
     ['aof_last_cow_size', 0],
     ['module_fork_in_progress', 0],
     ['module_fork_last_cow_size', 0],
@@ -404,25 +389,14 @@ function latencystatsSection({ server, table }: CommandContext): Fields {
 }
 
 /** Returns the fields of the cluster section. Redis has only the first of them. */
-function clusterSection({ server }: CommandContext): Fields {
-  const fields: Fields = [['cluster_enabled', clusterEnabled(server) ? 1 : 0]];
-  if (server.routing === null) return fields;
-  const { bus, peers, self } = server.routing.cluster;
-  const others = knownNodes(server.routing.cluster).filter((id) => id !== self);
-  const inState = (state: string) => others.filter((id) => (peers.byId.get(id)?.state ?? 'down') === state).length;
-  fields.push(
-    ['cluster_known_nodes', others.length + 1],
-    ['cluster_size', clusterSize(server.routing.cluster)],
-    ['peers_alive', inState('alive')],
-    ['peers_suspect', inState('suspect')],
-    ['peers_down', inState('down')],
-    ['bus_links', [...bus.links()].length],
-    ['bus_bytes_in', bus.stats.bytesIn],
-    ['bus_bytes_out', bus.stats.bytesOut],
-    ['bus_frames_in', bus.stats.framesIn],
-    ['bus_frames_out', bus.stats.framesOut],
-    ['bus_queue_full', bus.stats.full],
-  );
+function clusterSection(c: CommandContext): Fields {
+  const own = [OWN.size, OWN.peers, OWN.bus].flatMap((table) => table.fields(c));
+  return [['cluster_enabled', clusterEnabled(c.server) ? 1 : 0], ...own];
+}
+
+function dynamoSection(c: CommandContext): Fields {
+  const fields: Fields = [];
+  for (const table of DYNAMO_FIGURES) pushAll(fields, table.fields(c));
   return fields;
 }
 
@@ -471,7 +445,7 @@ const SECTIONS: Record<string, Section> = {
   cluster: { title: 'Cluster', usual: true, fields: clusterSection },
   keyspace: { title: 'Keyspace', usual: true, fields: keyspaceSection },
   dynamo: { title: 'Dynamo', usual: true, fields: dynamoSection },
-  events: { title: 'Events', usual: false, onlyByName: true, fields: ({ server }) => eventFields(server) },
+  events: { title: 'Events', usual: false, onlyByName: true, fields: OWN.events.fields },
 };
 
 const SENTINEL_SECTIONS: Record<string, Section> = {
@@ -490,7 +464,8 @@ function sectionTexts(c: CommandContext, names: readonly string[]): string[] {
 
 function sectionText(title: string, fields: Fields): string {
   let text = `# ${title}\r\n`;
-  for (const [name, value] of fields) text += `${name}:${String(value).replace(/[\r\n]/g, ' ')}\r\n`;
+  for (const [name, value] of fields)
+    text += `${name}:${typeof value === 'string' ? value.replace(/[\r\n]/g, ' ') : value}\r\n`;
   return text;
 }
 

@@ -1,13 +1,6 @@
-/**
- * Collects the on-call figures for `INFO` and the metrics: free disk space, what commands wait for, and recent events.
- */
-import { TASK_NAMES } from '../../background/scheduler.ts';
+/** Computes the facts about a node that `INFO`, the metrics, the status pages and the node's own warnings share. */
 import type { Server } from '../../services/context.ts';
 import { hasLead } from '../../services/failover/preferred-node.ts';
-import { CAUSES } from '../../services/stats/delays.ts';
-import { eventLine } from '../../services/stats/history.ts';
-
-export type Fields = [name: string, value: string | number][];
 
 export interface DiskRoom {
   readonly sizeBytes: number;
@@ -31,43 +24,6 @@ export function diskRoomOf({ store, diskTrend }: Server): DiskRoom | null {
     usedPercent: (100 * disk.used) / (disk.used + disk.free),
     secondsLeft: diskTrend.secondsLeft(disk.free - reserved),
   };
-}
-
-export function diskFields(server: Server): Fields {
-  const room = diskRoomOf(server);
-  if (room === null) return [];
-  return [
-    ['disk_size_bytes', room.sizeBytes],
-    ['disk_free_bytes', room.freeBytes],
-    ['disk_used_percent', room.usedPercent.toFixed(2)],
-    ['disk_full_in_seconds', room.secondsLeft ?? -1],
-  ];
-}
-
-export function delayFields({ delays }: Server): Fields {
-  return CAUSES.map((cause) => {
-    const { count, totalMs } = delays[cause].all;
-    const lately = delays[cause].lately(delays.now());
-    const numbers = {
-      ...{ count, ms: totalMs },
-      ...{ recent_count: lately.count, recent_ms: lately.ms, recent_longest_ms: lately.longestMs },
-    };
-    const words = Object.entries(numbers).map(([name, n]) => `${name}=${Math.round(n)}`);
-    return [`wait_${cause}`, words.join(',')];
-  });
-}
-
-export function backgroundFields({ store: { scheduler } }: Server): Fields {
-  const worked = TASK_NAMES.map((name) => `${name}=${Math.round(scheduler.tasks[name].workedMs)}`);
-  return [
-    ['background_share', scheduler.share.toFixed(3)],
-    ['background_rested_ms', Math.round(scheduler.restedMs)],
-    ['background_worked_ms', worked.join(',')],
-  ];
-}
-
-export function eventFields({ history }: Server): Fields {
-  return history.events.map((event, i) => [`event${i}`, eventLine(event)]);
 }
 
 /** Returns true if one node coordinates the keys of all members (`cluster/replication/single-coordinator`). */

@@ -7,7 +7,7 @@
  * Redis's commands that assign slots or promote replicas are refused, with an error that names Gramme's equivalent.
  */
 
-import { formatAddress } from '../../base/address.ts';
+import { formatAddress, hostAndPort } from '../../base/address.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { BUS_PORT_OFFSET, HIGHEST_PORT } from '../../base/limits.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -17,7 +17,7 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
 import { usesMastersInTurn } from '../../services/failover/stackexchange.ts';
-import { hostAndPort, preferredHost } from '../../services/keyspace/endpoints.ts';
+import { preferredHost } from '../../services/keyspace/endpoints.ts';
 import {
   addRange,
   clientRanges,

@@ -2,13 +2,14 @@
  * Collects one node's view of the ring: the members, what each member owns, and each member's state. `DYNAMO RING` and
  * the status page (`status/ring-page`) show this view.
  */
+
+import { addressOf } from '../../base/address.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import { type Balance, balance } from '../../ring/balance.ts';
 import { type Layout, WEIGHT_UNIT } from '../../ring/layout.ts';
 import type { Server } from '../../services/context.ts';
 import { leadOf } from '../../services/failover/preferred-node.ts';
-import { addressOf } from '../../services/keyspace/endpoints.ts';
 import { clusterSize, knownNodes } from './cluster.ts';
 
 export interface RingNode {

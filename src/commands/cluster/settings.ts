@@ -1,6 +1,6 @@
 /**
- * Implements `DYNAMO SETTINGS`, which lists the cluster-wide settings and who set them. Also provides the `INFO` fields
- * by which the settings of nodes are compared.
+ * Implements `DYNAMO SETTINGS`, which lists the cluster-wide settings and who set them. Also provides the digests
+ * in `INFO` by which the settings of nodes are compared.
  */
 
 import { createHmac } from 'node:crypto';
@@ -16,10 +16,10 @@ const DEFAULTS = new Map(DIRECTIVES.map(({ name, initial }) => [name, initial]))
 
 /**
  * Returns digests of all settings that differ from their defaults. Any user with `+info` may compare the digests. They
- * are signed with the cluster's key, so nobody can guess a password from them.
+ * are signed with the cluster's key, so nobody can guess a password from them. Returns null without a cluster.
  */
-function digestFields({ config, users, store, sharedSettings, siteOwnerCheck }: Server): [string, string][] {
-  if (sharedSettings === null) return [];
+export function settingDigests({ config, users, store, sharedSettings }: Server) {
+  if (sharedSettings === null) return null;
   const digests = (directives: readonly string[], more: [string, string][]) =>
     [...directives.map((name) => [name, config.get(name)]), ...more]
       .filter(([name, value]) => value !== (DEFAULTS.get(name) ?? ''))
@@ -31,25 +31,12 @@ function digestFields({ config, users, store, sharedSettings, siteOwnerCheck }: 
   const evicts = config.get('maxmemory-policy') !== 'noeviction';
   const renames = config.renames.map(({ values }) => values.join(' ').toLowerCase());
   const changed = [...sharedSettings.settings.all.values()].filter(({ timestamp }) => timestamp > 0);
-  const fields: [string, string][] = [
-    ['settings_of_cluster', digests(CLUSTER_DIRECTIVES, [['users', users.lines().join('\n')]])],
-    [
-      'settings_of_node',
-      digests([...ALIKE_DIRECTIVES, ...(evicts ? ['maxmemory'] : [])], [['rename-command', renames.sort().join('\n')]]),
-    ],
-    ['settings_changed', String(changed.length)],
-  ];
-  if (siteOwnerCheck !== null) fields.push(['site_owner_differs', siteOwnerCheck.differing().join(',')]);
-  return fields;
-}
-
-export function settingFields(server: Server): [string, string][] {
-  const { weakGuards } = server;
-  return [
-    ['weak_guards', String(weakGuards.length)],
-    ...weakGuards.map((guard, i): [string, string] => [`weak_guard${i}`, guard]),
-    ...digestFields(server),
-  ];
+  const alike = [...ALIKE_DIRECTIVES, ...(evicts ? ['maxmemory'] : [])];
+  return {
+    ofCluster: digests(CLUSTER_DIRECTIVES, [['users', users.lines().join('\n')]]),
+    ofNode: digests(alike, [['rename-command', renames.sort().join('\n')]]),
+    changed: changed.length,
+  };
 }
 
 function settings({ out, server }: CommandContext): void {

@@ -1,7 +1,8 @@
 /** Implements the filters of `CLIENT LIST` and `CLIENT KILL`: those of Redis, and those that Valkey has added. */
+
+import { hostAndPort } from '../../base/address.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import type { Client } from '../../connection/client.ts';
-import { hostAndPort } from '../../services/keyspace/endpoints.ts';
 import { integerWithin, isFirstOf } from '../core/args.ts';
 import { flagsOf } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';

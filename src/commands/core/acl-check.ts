@@ -4,7 +4,7 @@ import type { Context, Reason } from '../../connection/acl-log.ts';
 import type { Selector } from '../../connection/acl-rules.ts';
 import type { Client } from '../../connection/client.ts';
 import { MOVING } from '../../connection/subscriptions.ts';
-import type { Rights } from '../../connection/users.ts';
+import type { Rights } from '../../connection/user.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { describeClient } from './client-line.ts';
 import type { Channels, CommandContext } from './command.ts';

@@ -4,7 +4,7 @@
  */
 
 import type { Client } from '../../connection/client.ts';
-import type { Rights } from '../../connection/users.ts';
+import type { Rights } from '../../connection/user.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { denialOf, denied, deniedInScript, deniedSince, optionDenied, remember } from './acl-check.ts';
 import type { CommandContext } from './command.ts';

@@ -19,7 +19,7 @@ import { parseInt64 } from '../../base/integer.ts';
 import { MAX_SCRIPT_WAITS, SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
 import { SeededNumbers } from '../../base/seeded-numbers.ts';
 import { isAbsent } from '../../config/absent-commands.ts';
-import type { Rights } from '../../connection/users.ts';
+import type { Rights } from '../../connection/user.ts';
 import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
 import { Argv } from '../../resp/argv.ts';
 import { ReplyWriter } from '../../resp/reply.ts';

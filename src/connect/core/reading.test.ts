@@ -2,8 +2,8 @@
 /** How the client core reads requests and replies, however their bytes are split. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { splitInline } from '../../base/inline.ts';
 import { Framer, INCOMPLETE } from '../wire/framer.ts';
-import { splitInline } from '../wire/inline.ts';
 import { bytesOf } from '../wire/values.ts';
 import type { CircuitOptions } from './front.ts';
 import { Overlap } from './overlap.ts';

@@ -3,8 +3,8 @@
  * and `QUIT` itself, because a command without a reply could not be followed.
  */
 
+import { splitInline } from '../../base/inline.ts';
 import { Framer, INCOMPLETE, INVALID, Parts } from '../wire/framer.ts';
-import { splitInline } from '../wire/inline.ts';
 import { ARRAY, BULK, encode, firstWord, LF } from '../wire/values.ts';
 import { errorReply, LOST_MULTI, NO_REPLY, NOT_IN_MULTI, OK, OWN_SESSIONS } from './answers.ts';
 import { kindOf, spellingOf, timeoutAt } from './command-kinds.ts';

@@ -96,7 +96,7 @@ export class Probe {
     this.pings = greeting.length > 0 || this.refusal === null ? 0 : this.pings + 1;
     this.skipped = greeting.length;
     this.isAsking = true;
-    this.socket.write([...greeting.map(encode), this.pings === 0 ? ASK : PING]);
+    this.socket.write([...greeting.map((words) => encode(words)), this.pings === 0 ? ASK : PING]);
   }
 
   close(): void {

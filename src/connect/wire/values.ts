@@ -15,8 +15,10 @@ export type Words = readonly string[];
 
 export const bytesOf = (text: string): Buffer => Buffer.from(text, 'latin1');
 
-export function encode(words: Words): Buffer {
-  return bytesOf(`*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join('')}`);
+/** Returns a command as RESP. The tool passes `utf8` for words that are text and not bytes. */
+export function encode(words: Words, encoding: 'latin1' | 'utf8' = 'latin1'): Buffer {
+  const bulks = words.map((word) => `$${Buffer.byteLength(word, encoding)}\r\n${word}\r\n`);
+  return Buffer.from(`*${words.length}\r\n${bulks.join('')}`, encoding);
 }
 
 /** Returns the value at `start`. A map becomes a flat list, as in RESP2. */

@@ -14,8 +14,8 @@ import { isNumber } from '../../json/numbers.ts';
 import { isContainer, isObject } from '../../json/text.ts';
 import type { Entry } from '../core/entry.ts';
 import { hasOnlyPlainEntries, listOf, shownOf, withTextBase } from '../core/item-counter.ts';
+import type { Items } from '../core/items.ts';
 import { copyEntry } from '../state/state.ts';
-import type { Document } from './document.ts';
 import {
   ALL_ORDINALS,
   INSERTED,
@@ -29,7 +29,15 @@ import {
   SUFFIX_AT,
 } from './layout.ts';
 import { Spans } from './outline.ts';
+import type { Texts } from './texts.ts';
 import { Value } from './value.ts';
+
+/** What this file needs of a `Document`. */
+interface DocumentView {
+  readonly items: Items;
+  readonly texts: Texts;
+  beneath(container: Value, field: string): Value | null;
+}
 
 const mayJoin = (data: string) => isWeak(data) || isJoinable(data);
 
@@ -68,7 +76,7 @@ export function alignedWith(container: Value): Value[] {
  * Returns one member of a container, merged with the same member in the container's twins; null if there is none.
  * @param suffix the member's name, or an array element's original index as encoded by `u32`
  */
-export function joinedMember(document: Document, container: Value, suffix: string): Value | null {
+export function joinedMember(document: DocumentView, container: Value, suffix: string): Value | null {
   const places = alignedWith(container).map((source) => {
     const field = source.prefix + MEMBER + suffix;
     return { field, head: document.items.entry(field), inText: document.beneath(source, field) };
@@ -97,7 +105,7 @@ export function joinedMember(document: Document, container: Value, suffix: strin
 }
 
 /** Returns the sorted names or encoded indexes of the members that were set or deleted in a container or its twins. */
-export function writtenSuffixes({ texts, items }: Document, container: Value): string[] {
+export function writtenSuffixes({ texts, items }: DocumentView, container: Value): string[] {
   const suffixes = new Set<string>();
   for (const { prefix } of alignedWith(container)) {
     const [from, to] = texts.ranks(prefix + MEMBER, prefix + PART);
@@ -108,7 +116,7 @@ export function writtenSuffixes({ texts, items }: Document, container: Value): s
 }
 
 /** Returns the indexes of an array's original elements that still exist, taking writes to its twins into account. */
-export function joinedOrdinals(document: Document, array: Value): Spans {
+export function joinedOrdinals(document: DocumentView, array: Value): Spans {
   if (alignedWith(array).length === 1) return document.texts.ordinalsLeft(array);
   const spans = new Spans();
   for (const part of document.texts.parts(array)) spans.set(part.first, part.end, true);
@@ -127,7 +135,7 @@ export interface Additions {
 }
 
 /** Returns the elements inserted into an array and its twins. Each lookup is a binary search in each array. */
-export function joinedAdditions({ texts, items }: Document, array: Value): Additions {
+export function joinedAdditions({ texts, items }: DocumentView, array: Value): Additions {
   const ranges = [array, ...array.twins].map(({ prefix }) => {
     const [from, to] = texts.ranks(prefix + INSERTED, prefix + MEMBER);
     return { prefix, from, to };
@@ -155,7 +163,7 @@ export function joinedAdditions({ texts, items }: Document, array: Value): Addit
 }
 
 /** Returns the item ranks of all elements that were inserted into an array and its twins, in array order. */
-export function allAdditions({ texts, items }: Document, array: Value): number[] {
+export function allAdditions({ texts, items }: DocumentView, array: Value): number[] {
   const additions: { rank: number; place: string }[] = [];
   for (const { prefix } of [array, ...array.twins]) {
     const [from, to] = texts.ranks(prefix + INSERTED, prefix + MEMBER);

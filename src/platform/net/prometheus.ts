@@ -13,16 +13,8 @@ export class PrometheusMetrics implements Metrics {
     collectDefaultMetrics({ register: this.registry });
   }
 
-  gauge(name: string, help: string, read: () => number): void {
-    this.gauges(name, help, [], () => [{ labels: {}, value: read() }]);
-  }
-
   gauges(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void {
     this.register(Gauge, name, help, labelNames, read);
-  }
-
-  counter(name: string, help: string, read: () => number): void {
-    this.counters(name, help, [], () => [{ labels: {}, value: read() }]);
   }
 
   counters(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void {

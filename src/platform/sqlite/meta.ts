@@ -1,6 +1,12 @@
 /** The table `meta` of `node.db` and `data.db`: small named values, each with a checksum of its name and its bytes. */
 import { crc32 } from 'node:zlib';
-import type { Handle } from './files.ts';
+
+/** What this file needs of a `Handle` (`files.ts`). */
+interface OpenFile {
+  exec(sql: string): Promise<void>;
+  run(sql: string, ...params: unknown[]): Promise<void>;
+  all<T>(sql: string, ...params: unknown[]): Promise<T[]>;
+}
 
 export const META_SCHEMA =
   'CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value BLOB NOT NULL, crc INTEGER) WITHOUT ROWID;';
@@ -17,11 +23,11 @@ export function isSound({ name, value, crc }: MetaRow): boolean {
   return typeof name === 'string' && Buffer.isBuffer(value) && crc === checksumOf(name, value);
 }
 
-export function readMeta(file: Handle): Promise<MetaRow[]> {
+export function readMeta(file: OpenFile): Promise<MetaRow[]> {
   return file.all<MetaRow>('SELECT name, value, crc FROM meta');
 }
 
-export function putMeta(file: Handle, name: string, value: Buffer): Promise<void> {
+export function putMeta(file: OpenFile, name: string, value: Buffer): Promise<void> {
   return file.run(
     'INSERT OR REPLACE INTO meta (name, value, crc) VALUES (?, ?, ?)',
     name,
@@ -31,7 +37,7 @@ export function putMeta(file: Handle, name: string, value: Buffer): Promise<void
 }
 
 /** Schema 4 adds a column to the tables that a file has. Rows of keys get their checksum when they are written next. */
-export async function addChecksums(file: Handle): Promise<void> {
+export async function addChecksums(file: OpenFile): Promise<void> {
   for (const table of ['keys', 'meta']) {
     const columns = await file.all<{ name: string }>(`PRAGMA table_info(${table})`);
     if (columns.length === 0 || columns.some(({ name }) => name === 'crc')) continue;

@@ -1,8 +1,10 @@
 /** Turns away the connections that a node does not serve: those beyond a limit, and those that speak another protocol. */
 
+import { hostAndPort, isLoopback } from '../../base/address.ts';
 import { FRAME_HEADER_BYTES, writeFrame } from '../../cluster/bus/frames.ts';
 import { CLOSE_CODES, KIND_CLOSE } from '../../cluster/bus/handshake.ts';
 import type { Client } from '../../connection/client.ts';
+import { RareWarnings } from '../../ports/rare-warnings.ts';
 import type { Connection } from '../../ports/transport.ts';
 import { HTTP } from '../../resp/parser.ts';
 import type { Server } from '../../services/context.ts';
@@ -30,11 +32,12 @@ const WARNING_MS = 60_000;
 /** Returns the error with which a new connection is refused, or null if it is accepted. */
 export function refusalOf({ config, users }: Server, connection: Connection, freeSlots: number): string | null {
   if (freeSlots <= 0) return '-ERR max number of clients reached\r\n';
-  return config.bool('protected-mode') && users.default.noPass && !isLoopback(connection.remote) ? DENIED : null;
+  return config.bool('protected-mode') && users.default.noPass && !isLocal(connection.remote) ? DENIED : null;
 }
 
-function isLoopback(remote: string): boolean {
-  return remote.startsWith('127.') || remote.startsWith('[::1]') || remote.startsWith('/') || !remote.includes(':');
+/** Returns true if a connection comes from this machine: through a loopback address, a Unix socket or no network. */
+function isLocal(remote: string): boolean {
+  return remote.startsWith('/') || !remote.includes(':') || isLoopback(hostAndPort(remote).host);
 }
 
 export function refuse(connection: Connection, why: string | Buffer): void {
@@ -45,8 +48,7 @@ export function refuse(connection: Connection, why: string | Buffer): void {
 
 /** Logs that clients speak HTTP or TLS at a port for plain RESP, or that `maxclients` is reached. */
 export class RefusalWarnings {
-  /** The time at which each warning was last logged, in monotonic ms. */
-  private readonly warnedAt = new Map<string, number>();
+  private readonly warnings = new RareWarnings(WARNING_MS);
   private readonly server: Server;
 
   constructor(server: Server) {
@@ -63,9 +65,6 @@ export class RefusalWarnings {
   }
 
   private log(remote: string, why: string): void {
-    const now = this.server.clock.monotonic();
-    if (now - (this.warnedAt.get(why) ?? Number.NEGATIVE_INFINITY) <= WARNING_MS) return;
-    this.warnedAt.set(why, now);
-    this.server.log.warn({ client: remote }, why);
+    if (this.warnings.isDue(this.server.clock.monotonic(), why)) this.server.log.warn({ client: remote }, why);
   }
 }

@@ -1,8 +1,10 @@
 /** Writes the error replies of commands, and counts them for the `commandstats` and `errorstats` sections of INFO. */
+
 import { LimitError, ReplyError } from '../../base/errors.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { abandonTransaction, BODY } from '../../commands/scripting/transactions.ts';
 import type { Client } from '../../connection/client.ts';
+import { RareWarnings } from '../../ports/rare-warnings.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
 
@@ -11,8 +13,7 @@ const LIMIT_LOG_MS = 10_000;
 
 export class ErrorReplies {
   private readonly server: Server;
-  /** When a refused script was last logged, in ms of the monotonic clock. */
-  private limitLoggedAt = Number.NEGATIVE_INFINITY;
+  private readonly limitWarnings = new RareWarnings(LIMIT_LOG_MS);
 
   constructor(server: Server) {
     this.server = server;
@@ -49,9 +50,7 @@ export class ErrorReplies {
   /** Logs that a script has exceeded a limit. A library may hide the errors of its own scripts from its user. */
   logIfLimit(command: Command | null, error: ReplyError): void {
     if (!(error instanceof LimitError) || command?.group !== 'scripting') return;
-    const now = this.server.clock.monotonic();
-    if (now - this.limitLoggedAt < LIMIT_LOG_MS) return;
-    this.limitLoggedAt = now;
+    if (!this.limitWarnings.isDue(this.server.clock.monotonic())) return;
     this.server.log.warn({}, `a script was refused: ${error.message.replace(/^ERR /, '')}`);
   }
 

@@ -8,13 +8,14 @@
  *
  * All nodes remember the result, because a node needs it most when it is cut off and can ask nobody.
  */
+
+import { hostAndPort } from '../../base/address.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { ASK_MULTIPLEXERS } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Client } from '../../connection/client.ts';
 import { CHANNEL } from '../../connection/subscriptions.ts';
 import type { Server } from '../../services/context.ts';
-import { hostAndPort } from '../../services/keyspace/endpoints.ts';
 
 /** A node compares its multiplexers with its peers every so many ms. */
 export const COMPARE_MS = 20_000;

@@ -11,6 +11,7 @@
  * scans only its *portion* of the partitions, in the same way. `scan-owners.ts` assigns the portions.
  */
 
+import { hostAndPort } from '../../base/address.ts';
 import { emptyBitmap, hasBit, setBit } from '../../base/bitmaps.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import {
@@ -35,7 +36,6 @@ import { POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
 import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
 import { randomKey, type ScanStep, type Sought, type TypedStep } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
-import { hostAndPort } from './endpoints.ts';
 import { OpenCursors } from './open-cursors.ts';
 import { askLeaseHolders } from './peer-barrier.ts';
 import { type Division, ScanOwners } from './scan-owners.ts';

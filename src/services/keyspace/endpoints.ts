@@ -5,6 +5,7 @@
  * each peer when a link comes up, and whenever they change. The values last only as long as that link, because a node
  * that restarts without them sends nothing.
  */
+import { hostAndPort } from '../../base/address.ts';
 import type { Link } from '../../cluster/bus/link.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_ENDPOINT } from '../../cluster/bus/rpc.ts';
@@ -34,17 +35,6 @@ export interface Endpoint extends Announced {
   port: number;
   /** The host name if `cluster-preferred-endpoint-type` asks for it and there is one; otherwise `ip`. */
   host: string;
-}
-
-/** Splits `host:port`. An IPv6 address may be in brackets or not. */
-export function hostAndPort(address: string): { host: string; port: number } {
-  const colon = address.lastIndexOf(':');
-  return { host: address.slice(0, colon).replace(/^\[|\]$/g, ''), port: Number(address.slice(colon + 1)) || 0 };
-}
-
-/** `host:port`, with an IPv6 address in brackets. */
-export function addressOf({ host, port }: { host: string; port: number | string }): string {
-  return `${host.includes(':') ? `[${host}]` : host}:${port}`;
 }
 
 export class Endpoints {

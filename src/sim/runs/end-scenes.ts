@@ -5,7 +5,9 @@
  * *after* them. The end comes during the wait. Later the wait's cause is removed, and the scene records what has run and
  * which replies have arrived. `scenarios/connections/ends.test.ts` has the expected results.
  */
+
 import assert from 'node:assert/strict';
+import { encode } from '../../connect/wire/values.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
 import { type Connection, NOBODY } from '../../ports/transport.ts';
 import { CLIENT_PORT, type ClusterOptions, type Machine, SimCluster } from '../cluster.ts';
@@ -81,7 +83,7 @@ class Stage extends SimCluster {
   }
 
   send(...commands: Words[]): void {
-    this.write(commands.map((words) => `*${words.length}\r\n${words.map((w) => `$${w.length}\r\n${w}\r\n`).join('')}`));
+    this.write(commands.map((words) => encode(words).latin1Slice()));
   }
 
   write(texts: readonly string[]): void {

@@ -1,6 +1,7 @@
 /** A simulated cluster with connections that send without waiting, and that record all output in its order. */
 
 import { HANDOVER_MS } from '../../cluster/readiness/handover.ts';
+import { encode } from '../../connect/wire/values.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
 import { NOBODY } from '../../ports/transport.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -38,11 +39,6 @@ function show(reply: Resp | Push): string {
   return Array.isArray(reply) ? reply.map(show).join(' ').trim() : String(reply);
 }
 
-function encode(line: Line): string {
-  const words = typeof line === 'string' ? line.split(' ') : line;
-  return `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join('')}`;
-}
-
 export class PubSubScene extends GroupScene {
   private wires = 0;
   private keys = 0;
@@ -55,7 +51,7 @@ export class PubSubScene extends GroupScene {
       received: [],
       isClosed: false,
       send: (...lines) => {
-        const bytes = Buffer.from(lines.map(encode).join(''), 'latin1');
+        const bytes = Buffer.concat(lines.map((line) => encode(typeof line === 'string' ? line.split(' ') : line)));
         connection.write(bytes, 0, bytes.length);
       },
       take: async (count) => {

@@ -6,7 +6,9 @@
  * server has guaranteed that nothing was done. `unknown` means that the command may have taken effect, or may still do
  * so. Any doubtful case is `unknown`.
  */
+
 import RedisParser from 'redis-parser';
+import { encode } from '../../connect/wire/values.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { SimNetwork } from './network.ts';
@@ -90,8 +92,7 @@ export class SimClient {
       this.drop();
     });
     const outcomes = commands.map(() => new Promise<Outcome>((settle) => this.waiting.push({ settle })));
-    const text = commands.map((args) => `*${args.length}\r\n${args.map((a) => `$${a.length}\r\n${a}\r\n`).join('')}`);
-    const bytes = Buffer.from(text.join(''), 'latin1');
+    const bytes = Buffer.concat(commands.map((words) => encode(words)));
     this.connection!.write(bytes, 0, bytes.length);
     return Promise.all(outcomes).finally(() => timer.cancel());
   }

@@ -3,6 +3,7 @@
  * connection ends, no reply is an internal error, and nobody waits for ever. It can also misbehave like a real client,
  * by not reading for a while or by disconnecting in the middle of a command.
  */
+import { encode } from '../../connect/wire/values.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
 import { type Connection, NOBODY } from '../../ports/transport.ts';
 import type { SimNetwork } from './network.ts';
@@ -113,10 +114,7 @@ export class StrictClient {
       connection.pause();
       timers.push(time.after(stallMs, () => connection.resume()));
     }
-    const text = commands.map(
-      (words) => `*${words.length}\r\n${words.map((w) => `$${w.length}\r\n${w}\r\n`).join('')}`,
-    );
-    const bytes = Buffer.from(text.join(''), 'latin1');
+    const bytes = Buffer.concat(commands.map((words) => encode(words)));
     await new Promise<void>((end) => {
       this.pipeline = { commands, manners, received, end };
       connection.write(bytes, 0, bytes.length - unsentBytes);

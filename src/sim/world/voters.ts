@@ -69,7 +69,7 @@ export class Voters {
     }
   }
 
-  /** Returns how long it has taken, in ms. Throws if that is longer than the limit. */
+  /** Runs the model until `is` returns a true value, and returns the ms that this took. Throws after `limitMs`. */
   until(what: string, limitMs: number, is: () => unknown): number {
     const start = this.now;
     while (!is()) {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { Operator } from '../../../../compat-tests/harness/simulated-operator.ts';
 import { listOf } from '../../../cli/client/node-options.ts';
 import type { Metrics, Sample } from '../../../ports/metrics.ts';
-import { registerGroupMetrics } from '../../../status/group-metrics.ts';
+import { registerMetricsOf } from '../../../status/metrics.ts';
 import type { Machine } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
 
@@ -20,10 +20,8 @@ function gauges({ server }: Machine): Record<string, number> {
   const take = (name: string, _help: string, _labels: readonly string[], read: () => readonly Sample[]) => {
     for (const { labels, value } of read()) values[labels['state'] ?? name.replace('gramme_group_', '')] = value;
   };
-  registerGroupMetrics(server!, {
+  registerMetricsOf('groups', server!, {
     gauges: take,
-    gauge() {},
-    counter() {},
     counters() {},
     histograms() {},
   } satisfies Metrics);

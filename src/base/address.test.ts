@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { addressOf, hostAndPort } from './endpoints.ts';
+import { addressOf, hostAndPort } from './address.ts';
 
 test('an IPv6 address is read with brackets or without, and written with them', () => {
   for (const address of ['[fd00::7]:6379', 'fd00::7:6379']) {
