@@ -2,7 +2,6 @@
  * The RPCs with which an operator addresses one particular node through any other node: to inspect that node's copy of
  * a key, or to make it leave the cluster. Ordinary reads and writes do not use them.
  */
-import { type ByteReader, type ByteWriter, writeList } from '../base/bytes.ts';
 import { actorHex } from '../causality/actors.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
 import { loadKey, withoutLeaves } from '../store/disk/batch-loads.ts';
@@ -10,7 +9,8 @@ import type { KeyPlace } from '../store/keyspace/database.ts';
 import { NOT_PACKED } from '../store/memory/slab.ts';
 import type { Store } from '../store/store.ts';
 import type { Peer, Peers } from './bus/peers.ts';
-import { ASK_HOLDING, ASK_LEAVE, type Rpc } from './bus/rpc.ts';
+import type { Rpc } from './bus/rpc.ts';
+import { ASK_HOLDING, ASK_LEAVE } from './bus/rpc-types.ts';
 import type { Membership } from './membership/membership.ts';
 import type { HintedHandoff } from './repair/hinted-handoff.ts';
 
@@ -43,8 +43,8 @@ export class AdminRpc {
 
   constructor(deps: AdminRpcDeps) {
     this.deps = deps;
-    deps.rpc.on(ASK_HOLDING, (_, r, w) => this.onAskHolding(r, w));
-    deps.rpc.on(ASK_LEAVE, () => deps.membership.leave());
+    deps.rpc.on(ASK_HOLDING, (_, { db, key }) => this.onAskHolding(db, key));
+    deps.rpc.on(ASK_LEAVE, () => deps.membership.requests.leave());
   }
 
   /** Returns a summary of this node's copy of the key. */
@@ -54,29 +54,20 @@ export class AdminRpc {
   }
 
   /** Requests a summary of the peer's copy of the key. Rejects if the peer does not respond. */
-  async askHolding(peer: Peer, place: KeyPlace): Promise<Holding> {
-    const r = await this.deps.rpc.call(
-      peer,
-      ASK_HOLDING,
-      (w) => {
-        w.u8(place.db.index);
-        w.str(place.key);
-      },
-      ASK_MS,
-    );
-    return decodeHolding(r);
+  askHolding(peer: Peer, place: KeyPlace): Promise<Holding> {
+    return this.deps.rpc.call(peer, ASK_HOLDING, place, ASK_MS);
   }
 
-  private async onAskHolding(r: ByteReader, w: ByteWriter): Promise<void> {
+  private onAskHolding(index: number, key: string): Promise<Holding> {
     const { store } = this.deps;
-    const db = store.keys.databases[r.u8()];
+    const db = store.keys.databases[index];
     if (db === undefined) throw new Error('no such database');
-    encodeHolding(w, await this.localHolding(store.placeOf(db, r.str())));
+    return this.localHolding(store.placeOf(db, key));
   }
 
   /** Asks the peer to leave the cluster. Rejects if the peer does not respond. */
   async askToLeave(peer: Peer): Promise<void> {
-    await this.deps.rpc.call(peer, ASK_LEAVE, () => {}, ASK_MS);
+    await this.deps.rpc.call(peer, ASK_LEAVE, null, ASK_MS);
   }
 
   /** Returns the peer whose id begins with the prefix, or null unless exactly one peer matches. */
@@ -129,32 +120,6 @@ export async function holdingOf(store: Store, place: KeyPlace, hintedFor: string
     deadline: o.deadline,
     bytes: record === NOT_PACKED ? o.cost : keys.packed.cost(record),
     hintedFor,
-  };
-}
-
-export function encodeHolding(w: ByteWriter, h: Holding): void {
-  w.str(h.context);
-  w.u53(h.contextHash);
-  w.u53(h.checksum);
-  w.u8(h.type);
-  w.varint(h.siblings);
-  w.varint(h.entries);
-  w.f64(h.deadline);
-  w.varint(h.bytes);
-  writeList(w, h.hintedFor, (id) => w.str(id));
-}
-
-export function decodeHolding(r: ByteReader): Holding {
-  return {
-    context: r.str(),
-    contextHash: r.u53(),
-    checksum: r.u53(),
-    type: r.u8(),
-    siblings: r.varint(),
-    entries: r.varint(),
-    deadline: r.f64(),
-    bytes: r.varint(),
-    hintedFor: Array.from({ length: r.varint() }, () => r.str()),
   };
 }
 

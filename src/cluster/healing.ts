@@ -11,7 +11,7 @@ import type { Timer } from '../ports/clock.ts';
 import type { DataLoss } from '../store/data-loss.ts';
 import type { Peer, Peers } from './bus/peers.ts';
 import type { Rpc } from './bus/rpc.ts';
-import { ASK_LOSS } from './bus/rpc.ts';
+import { ASK_LOSS } from './bus/rpc-types.ts';
 import type { ClusterDeps } from './cluster-deps.ts';
 import type { ClusterEvents } from './events/cluster-events.ts';
 import type { OtherSites } from './events/other-sites.ts';
@@ -63,7 +63,7 @@ export class Healing {
     this.cluster = cluster;
     this.deps = deps;
     this.loss = deps.store.loss;
-    cluster.rpc.on(ASK_LOSS, (_peer, _r, w) => w.u8(this.loss.isOpen ? 1 : 0));
+    cluster.rpc.on(ASK_LOSS, () => this.loss.isOpen);
     cluster.events.linkUp.add((peer) => {
       // Commands wait for the peer's response, so that they are not refused merely because it has not arrived yet.
       if (this.timer !== null) cluster.startupGate.waitFor(this.ask(peer));
@@ -89,8 +89,8 @@ export class Healing {
     const { link } = peer;
     this.askedMs.set(peer.id, this.deps.clock.monotonic());
     const isSound = await this.cluster.rpc
-      .call(peer, ASK_LOSS, () => {}, ASK_MS)
-      .then((r) => r.u8() === 0)
+      .call(peer, ASK_LOSS, null, ASK_MS)
+      .then((hasLoss) => !hasLoss)
       .catch(() => false);
     if (isSound && link !== null) this.soundLinks.add(link);
     this.decide();

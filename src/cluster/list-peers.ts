@@ -4,15 +4,14 @@
  */
 
 import { assert } from '../base/assert.ts';
-import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import { GrammeError } from '../base/errors.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import type { KeyMove } from '../ring/key-move.ts';
 import { SLOTS } from '../ring/slots.ts';
-import { GROUP_LIST } from './bus/messages.ts';
+import { GROUP_LIST, sendMessage } from './bus/messages.ts';
 import type { Peer, Peers } from './bus/peers.ts';
-import type { Rpc } from './bus/rpc.ts';
-import { ASK_SURVEY, type CallError } from './bus/rpc.ts';
+import type { CallError, Rpc } from './bus/rpc.ts';
+import { ASK_SURVEY } from './bus/rpc-types.ts';
 import type { ClusterDeps } from './cluster-deps.ts';
 import type { Groups } from './consensus/groups.ts';
 import type { ListChanges } from './consensus/list-changes.ts';
@@ -49,9 +48,6 @@ const DRAIN_MS = 500;
 /** The timeout for a member to read the names of all its keys, in ms. */
 const SURVEY_MS = 600_000;
 
-const writeJson = (w: ByteWriter, value: unknown) => w.str(Buffer.from(JSON.stringify(value)).latin1Slice());
-const readJson = <T>(r: ByteReader): T => JSON.parse(Buffer.from(r.str(), 'latin1').toString());
-
 /** Returns a test of whether the commands that this node has forwarded so far are answered. */
 type ForwardWatch = () => () => boolean;
 
@@ -66,15 +62,15 @@ export class ListPeers implements Members {
     this.cluster = cluster;
     this.deps = deps;
     this.self = cluster.self;
-    messages.on(GROUP_LIST, (peer, r) => {
-      const report = readJson<ListReport>(r);
+    messages.on(GROUP_LIST, (peer, json) => {
+      const report = json as ListReport;
       // A peer that has just adopted the list has ignored all announcements of the groups that it did not know.
       if (report.attempt === null) cluster.groups.announceTo(peer);
       listChanges.onReport(peer.id, report);
     });
-    cluster.rpc.on(ASK_SURVEY, async (_, r, w) => {
-      const { list, surveyors } = readJson<{ list: string; surveyors: string[] }>(r);
-      writeJson(w, await this.surveyHere(new KeyGroups(list), surveyors));
+    cluster.rpc.on(ASK_SURVEY, (_, json) => {
+      const { list, surveyors } = json as { list: string; surveyors: string[] };
+      return this.surveyHere(new KeyGroups(list), surveyors);
     });
   }
 
@@ -124,9 +120,7 @@ export class ListPeers implements Members {
 
   send(report: ListReport, peers: Iterable<Peer> = this.cluster.peers.byId.values()): void {
     if (this.cluster.listChanges.stage === 1) return;
-    const w = new ByteWriter(512);
-    writeJson(w, report);
-    for (const { link } of peers) link?.send(GROUP_LIST, w.buf, 0, w.pos);
+    for (const { link } of peers) sendMessage(link, GROUP_LIST, report);
     this.deps.tick.wake();
   }
 
@@ -139,11 +133,12 @@ export class ListPeers implements Members {
     const surveyors = this.ids().filter((id) => this.isUp(id));
     const { rpc, peers } = this.cluster;
     const ask = (id: string) =>
-      rpc
-        .call(peers.get(id), ASK_SURVEY, (w) => writeJson(w, { list: to.text, surveyors }), SURVEY_MS)
-        .then(readJson<Survey>, (error: CallError) => {
+      rpc.call(peers.get(id), ASK_SURVEY, { list: to.text, surveyors }, SURVEY_MS).then(
+        (json) => json as Survey,
+        (error: CallError) => {
           throw new GrammeError('CONFIG', `the member ${id.slice(0, 8)} has not counted its keys: ${error.message}`);
-        });
+        },
+      );
     const answers = surveyors.map((id) => (id === this.self ? this.surveyHere(to, surveyors) : ask(id)));
     return Promise.all(answers);
   }

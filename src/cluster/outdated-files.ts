@@ -11,10 +11,9 @@
  * with which they were saved, so a cluster that `gramme restore` has made accepts files of different moments.
  */
 
-import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import type { Timer } from '../ports/clock.ts';
 import type { Link } from './bus/link.ts';
-import { STAMPS } from './bus/messages.ts';
+import { STAMPS, sendMessage } from './bus/messages.ts';
 import type { Peers } from './bus/peers.ts';
 import type { ClusterDeps } from './cluster-deps.ts';
 import type { Contact } from './contact.ts';
@@ -63,7 +62,7 @@ export class OutdatedFiles {
     this.deps = deps;
     const { clusterId, demands } = deps.store.identity;
     this.demands = new Map(demands?.clusterId === clusterId ? demands.stamps : []);
-    cluster.messages.on(STAMPS, (_, r, link) => this.onDemands(readDemands(r), link));
+    cluster.messages.on(STAMPS, (_, demands, link) => this.onDemands(new Map(demands), link));
     cluster.events.linkUp.add(({ link }) => send(link, this.demands));
   }
 
@@ -168,22 +167,7 @@ export class OutdatedFiles {
   }
 }
 
-/** Reads demands up to the end of a message. */
-export function readDemands(r: ByteReader): Map<string, number> {
-  const demands = new Map<string, number>();
-  while (!r.done) demands.set(r.str(), r.u53());
-  return demands;
-}
-
-export function writeDemands(w: ByteWriter, demands: Demands): void {
-  for (const [id, demand] of demands) {
-    w.str(id);
-    w.u53(demand);
-  }
-}
-
 function send(link: Link | null, demands: Demands): void {
-  const w = new ByteWriter(64);
-  writeDemands(w, demands);
-  if (w.pos > 0) link?.send(STAMPS, w.buf, 0, w.pos);
+  const list = [...demands];
+  if (list.length > 0) sendMessage(link, STAMPS, list);
 }

@@ -77,7 +77,7 @@ export class Reactions {
     deps.store.regrouper.onSwitch.push(
       () => cluster.groups.onListSwitched(),
       (partitions) => cluster.trees.rebuild(partitions),
-      // A node that is the only member uses the cluster's machinery exactly while it has key groups.
+      // A node that is the only member skips replication unless it has key groups, so a new list may change that.
       () => this.onRingChange('serving'),
       () => cluster.readiness.reroute(),
     );

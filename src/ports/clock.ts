@@ -37,6 +37,27 @@ export interface Timers {
   stir?(): void;
 }
 
+/** Resolves after `ms`. */
+export function sleep(timers: Pick<Timers, 'after'>, ms: number): Promise<void> {
+  return new Promise((resolve) => timers.after(ms, resolve));
+}
+
+/**
+ * Polls a condition, at once and then every `everyMs`. Resolves with true when it holds. Resolves with false when the
+ * intervals, which do not count a stall, add up to `limitMs`, or when `givesUp` returns true before a sleep.
+ */
+export async function until(
+  timers: Pick<Timers, 'after'>,
+  isDone: () => boolean,
+  { everyMs, limitMs = Infinity, givesUp }: { everyMs: number; limitMs?: number; givesUp?: () => boolean },
+): Promise<boolean> {
+  for (let sleptMs = 0; !isDone(); sleptMs += everyMs) {
+    if (sleptMs >= limitMs || givesUp?.()) return false;
+    await sleep(timers, everyMs);
+  }
+  return true;
+}
+
 /** The ports that nearly every part of a node needs. */
 export interface BasicPorts {
   clock: Clock;

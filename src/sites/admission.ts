@@ -14,31 +14,15 @@
  * site is linked only after an earlier member has named it.
  */
 
-import { type ByteReader, type ByteWriter, readList, writeList } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
-import { BYTE_DATABASES } from '../base/limits.ts';
 import type { Rpc } from '../cluster/bus/rpc.ts';
-import { type Demands, readDemands, writeDemands } from '../cluster/outdated-files.ts';
-import { readField } from '../ring/layout.ts';
-import { MAX_ORIGINS } from '../store/identity.ts';
+import type { Demands } from '../cluster/outdated-files.ts';
 import type { SiteDeps } from './deps.ts';
 import { FirstMeeting } from './first-meeting.ts';
 import { ASK_ADMISSION, ASK_SITE_FACTS, SITE_TIMEOUT_MS } from './messages.ts';
 import type { RemoteNode } from './remote-site.ts';
 import type { SiteBus } from './site-bus.ts';
-import {
-  highestFloors,
-  MAX_SITES,
-  readEntries,
-  readEntry,
-  type SiteEntry,
-  type SiteList,
-  siteNameOf,
-  writeEntries,
-  writeEntry,
-} from './site-list.ts';
-
-const MAX_DEFINITIONS = 1 << 20;
+import { highestFloors, MAX_SITES, type SiteEntry, type SiteList, siteNameOf } from './site-list.ts';
 
 /** A node's description of its site. `entry.floors` includes the flush floors that the site has yet to receive. */
 interface SiteFacts {
@@ -87,16 +71,9 @@ export class SiteAdmission {
     this.rpc = bus.rpc;
     this.events = events;
     const { nodeOf } = bus;
-    this.rpc.on(ASK_SITE_FACTS, (peer, _, w) => {
-      const own = this.ownFacts(nodeOf(peer));
-      writeFacts(w, own);
-      writeEnd(w, own);
-    });
-    this.rpc.on(ASK_ADMISSION, async (peer, r) => {
-      const node = nodeOf(peer);
-      const [facts, floors] = [readFacts(r), r.str()];
-      const theirs = { ...facts, ...readEnd(r) };
-      const commit = await this.judge(node, theirs);
+    this.rpc.on(ASK_SITE_FACTS, (peer) => this.ownFacts(nodeOf(peer)));
+    this.rpc.on(ASK_ADMISSION, async (peer, { floors, ...theirs }) => {
+      const commit = await this.judge(nodeOf(peer), theirs);
       if (this.floors().join() !== floors)
         throw new Error('a database was flushed while the sites were being linked; the link is retried');
       await commit();
@@ -108,16 +85,10 @@ export class SiteAdmission {
    * reason if either side refuses.
    */
   async introduce(node: RemoteNode): Promise<void> {
-    const r = await this.rpc.call(node.peer, ASK_SITE_FACTS, () => {}, SITE_TIMEOUT_MS);
-    const theirs = { ...readFacts(r), ...readEnd(r) };
+    const theirs = await this.rpc.call(node.peer, ASK_SITE_FACTS, null, SITE_TIMEOUT_MS);
     const commit = await this.judge(node, theirs);
-    const own = this.ownFacts(node);
-    const ask = (w: ByteWriter) => {
-      writeFacts(w, own);
-      w.str(theirs.entry.floors.join());
-      writeEnd(w, own);
-    };
-    await this.rpc.call(node.peer, ASK_ADMISSION, ask, SITE_TIMEOUT_MS).catch((error) => {
+    const question = { ...this.ownFacts(node), floors: theirs.entry.floors.join() };
+    await this.rpc.call(node.peer, ASK_ADMISSION, question, SITE_TIMEOUT_MS).catch((error) => {
       throw error.isRefused ? new Error(`the other site refuses the link: ${error.message}`) : error;
     });
     await commit();
@@ -289,43 +260,4 @@ function whyNotAgain(known: SiteEntry, { nodeId, entry }: SiteFacts): string | n
   const name = siteNameOf(known);
   if (known.isForgotten) return `site ${name} is forgotten. With empty directories it can be linked as a new site`;
   return isFormerMember(known, nodeId, entry.layout) ? `the node is no longer a member of site ${name}` : null;
-}
-
-function writeFacts(w: ByteWriter, facts: SiteFacts): void {
-  writeEntry(w, facts.entry);
-  w.str(facts.nodeId);
-  writeList(w, facts.origins, (id) => w.str(id));
-  w.varint(facts.linked);
-  w.u8(facts.hasAsSeed ? 1 : 0);
-  w.varint(facts.partitions);
-  writeList(w, facts.databases, (index) => w.u8(index));
-  writeList(w, facts.definitions, ({ name, timestamp, hash }) => {
-    w.str(name);
-    w.u53(timestamp);
-    w.u53(hash);
-  });
-}
-
-function writeEnd(w: ByteWriter, { groups, known, stamp, demands }: SiteFacts): void {
-  w.u53(groups);
-  writeEntries(w, known);
-  w.u53(stamp);
-  writeDemands(w, demands);
-}
-
-function readEnd(r: ByteReader) {
-  return { groups: r.u53(), known: readEntries(r), stamp: r.u53(), demands: readDemands(r) };
-}
-
-function readFacts(r: ByteReader): Omit<SiteFacts, keyof ReturnType<typeof readEnd>> {
-  return {
-    entry: readEntry(r),
-    nodeId: readField(r),
-    origins: readList(r, readField, MAX_ORIGINS),
-    linked: r.varint(),
-    hasAsSeed: r.u8() === 1,
-    partitions: r.varint(),
-    databases: readList(r, () => r.u8(), BYTE_DATABASES),
-    definitions: readList(r, () => ({ name: r.str(), timestamp: r.u53(), hash: r.u53() }), MAX_DEFINITIONS),
-  };
 }

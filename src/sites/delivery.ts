@@ -12,9 +12,9 @@
  * member healthy that was left out.
  */
 
-import type { ByteReader, ByteWriter } from '../base/bytes.ts';
+import type { Output } from '../base/codec.ts';
 import type { Rpc } from '../cluster/bus/rpc.ts';
-import { readField } from '../ring/layout.ts';
+import { until } from '../ports/clock.ts';
 import type { SiteDeps } from './deps.ts';
 import { ASK_CAUGHT_UP, ASK_DELIVERY, MEMBER_MS, SITE_TIMEOUT_MS } from './messages.ts';
 import { hasPartition, type PartitionBits, type RemoteSite } from './remote-site.ts';
@@ -53,11 +53,11 @@ export class Delivery {
     this.deps = deps;
     this.state = state;
     this.remoteRpc = remoteRpc;
-    deps.cluster.rpc.on(ASK_CAUGHT_UP, (_, r, w) => this.onCaughtUp(r, w));
-    remoteRpc.on(ASK_DELIVERY, async (peer, r, w) => {
+    deps.cluster.rpc.on(ASK_CAUGHT_UP, (_, question) => this.onCaughtUp(question));
+    remoteRpc.on(ASK_DELIVERY, (peer, ms) => {
       const node = nodeOf(peer);
-      const limit = { until: this.after(r.varint()), isWanted: () => node.isLinked };
-      w.u8((await this.deliver(node.site!, limit)) ? 1 : 0);
+      const limit = { until: this.after(ms), isWanted: () => node.isLinked };
+      return this.deliver(node.site!, limit);
     });
   }
 
@@ -86,7 +86,7 @@ export class Delivery {
         this.repeat(own, async (ms) => {
           const node = site.coordinators.find((x) => x !== null);
           if (node === undefined) return false;
-          return (await this.remoteRpc.call(node.peer, ASK_DELIVERY, (w) => w.varint(ms), SITE_TIMEOUT_MS)).u8() === 1;
+          return await this.remoteRpc.call(node.peer, ASK_DELIVERY, ms, SITE_TIMEOUT_MS);
         }),
     );
   }
@@ -119,13 +119,12 @@ export class Delivery {
       const asked = [...ring.owners].filter((id) => peers.isHealthy(id));
       const ask = async (id: string, dirtyFlagsOnly: boolean) => {
         if (id === self) return this.catchUp(site, dirtyFlagsOnly, asked, { ...limit, until: this.after(ms) });
-        const fill = (w: ByteWriter) => {
-          w.str(site.id);
-          w.u8(dirtyFlagsOnly ? 1 : 0);
-          w.varint(ms);
-          for (const member of asked) w.str(member);
-        };
-        return (await rpc.call(peers.get(id), ASK_CAUGHT_UP, fill, ms + MEMBER_MS)).str();
+        return await rpc.call(
+          peers.get(id),
+          ASK_CAUGHT_UP,
+          { siteId: site.id, dirtyFlagsOnly, ms, asked },
+          ms + MEMBER_MS,
+        );
       };
       await Promise.all(asked.map((id) => ask(id, false)));
       const claims = await Promise.all(asked.map((id) => ask(id, true)));
@@ -133,13 +132,10 @@ export class Delivery {
     });
   }
 
-  private async onCaughtUp(r: ByteReader, w: ByteWriter): Promise<void> {
-    const site = this.state.sites.get(r.str());
+  private onCaughtUp({ siteId, dirtyFlagsOnly, ms, asked }: Output<typeof ASK_CAUGHT_UP.question>): Promise<string> {
+    const site = this.state.sites.get(siteId);
     if (site === undefined) throw new Error('this node does not know the site');
-    const [dirtyFlagsOnly, until] = [r.u8() === 1, this.after(r.varint())];
-    const asked: string[] = [];
-    while (!r.done) asked.push(readField(r));
-    w.str(await this.catchUp(site, dirtyFlagsOnly, asked, { until, isWanted: () => true }));
+    return this.catchUp(site, dirtyFlagsOnly, asked, { until: this.after(ms), isWanted: () => true });
   }
 
   /**
@@ -175,12 +171,10 @@ export class Delivery {
     return false;
   }
 
-  private async poll({ until, isWanted }: WaitLimit, isSo: () => boolean): Promise<boolean> {
-    while (!isSo()) {
-      if (!isWanted() || this.deps.clock.monotonic() >= until) return false;
-      await this.deps.cluster.sleep(POLL_MS);
-    }
-    return true;
+  private poll(limit: WaitLimit, isSo: () => boolean): Promise<boolean> {
+    const { clock, timers } = this.deps;
+    const givesUp = () => !limit.isWanted() || clock.monotonic() >= limit.until;
+    return until(timers, isSo, { everyMs: POLL_MS, givesUp });
   }
 
   private after(ms: number): number {

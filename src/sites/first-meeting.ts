@@ -8,19 +8,19 @@
  * keys of the other.
  */
 
-import type { ByteWriter } from '../base/bytes.ts';
+import type { Codec, Input } from '../base/codec.ts';
 import { maxOf } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
 import { CallError } from '../cluster/bus/rpc.ts';
-import { writeFloors } from '../cluster/consensus/encoding.ts';
+import type { RpcType } from '../cluster/bus/rpc-types.ts';
 import { ENTRY_CODEC, type Entry } from '../crdt/core/entry.ts';
 import { isVoid } from '../crdt/flush-floor.ts';
 import { BATCH_BYTES, loadKey, withHeads, withoutLeaves } from '../store/disk/batch-loads.ts';
 import type { Database, KeyPlace } from '../store/keyspace/database.ts';
 import type { SiteDeps } from './deps.ts';
 import { ASK_CONSENT, ASK_VOIDED, MEMBER_MS, SITE_TIMEOUT_MS } from './messages.ts';
-import { readFloors, type SiteList } from './site-list.ts';
+import type { SiteList } from './site-list.ts';
 
 /**
  * After a member has consented to a site, it refuses other sites for this long, in ms. The requesting node relies on
@@ -42,8 +42,8 @@ export class FirstMeeting {
     this.deps = deps;
     this.list = list;
     const { rpc } = deps.cluster;
-    rpc.on(ASK_VOIDED, async (_, r, w) => w.varint(1 + (await this.voidedDatabase(readFloors(r)))));
-    rpc.on(ASK_CONSENT, (_, r, w) => w.varint(this.consentTo(r.str())));
+    rpc.on(ASK_VOIDED, async (_, floors) => 1 + (await this.voidedDatabase(floors)));
+    rpc.on(ASK_CONSENT, (_, siteId) => this.consentTo(siteId));
   }
 
   static wouldVoid(site: string, db: number): string {
@@ -57,26 +57,28 @@ export class FirstMeeting {
     const { cluster, clock } = this.deps;
     const members = cluster.ring.members.toSorted();
     const voidedAt = async (id: string) =>
-      id === cluster.self
-        ? this.voidedDatabase(floors)
-        : (await this.ask(id, ASK_VOIDED, (w) => writeFloors(w, floors), SITE_TIMEOUT_MS)) - 1;
+      id === cluster.self ? this.voidedDatabase(floors) : (await this.ask(id, ASK_VOIDED, floors, SITE_TIMEOUT_MS)) - 1;
     const db = maxOf(await Promise.all(members.map(voidedAt)));
     if (db >= 0 && !breaks.takesStrangersFloors) throw new Error(FirstMeeting.wouldVoid(name, db));
     let until = Number.POSITIVE_INFINITY;
     // Every node requests consent in the same order, so the first member decides between two competing sites.
     for (const id of members) {
       const asked = clock.monotonic();
-      const ms =
-        id === cluster.self ? this.consentTo(siteId) : await this.ask(id, ASK_CONSENT, (w) => w.str(siteId), MEMBER_MS);
+      const ms = id === cluster.self ? this.consentTo(siteId) : await this.ask(id, ASK_CONSENT, siteId, MEMBER_MS);
       until = Math.min(until, asked + ms);
     }
     return () => clock.monotonic() < until;
   }
 
-  private async ask(id: string, what: number, fill: (w: ByteWriter) => void, timeoutMs: number): Promise<number> {
+  private async ask<Q extends Codec>(
+    id: string,
+    type: RpcType<Q, Codec<number>>,
+    question: Input<Q>,
+    timeoutMs: number,
+  ): Promise<number> {
     const { rpc, peers } = this.deps.cluster;
     try {
-      return (await rpc.call(peers.get(id), what, fill, timeoutMs)).varint();
+      return await rpc.call(peers.get(id), type, question, timeoutMs);
     } catch (error) {
       if (!(error instanceof CallError) || error.isRefused) throw error;
       throw new Error(

@@ -15,7 +15,6 @@
  * All partitions are also compared once a minute. This lets writes bypass a broken link by way of a third site.
  */
 import { assert } from '../base/assert.ts';
-import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { pushAt } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
@@ -48,7 +47,7 @@ export class Resync {
     this.deps = deps;
     this.sites = sites;
     this.exchange = exchange;
-    deps.cluster.rpc.on(TELL_OUT_OF_STEP, (_, r) => this.onDirtyFlags(r));
+    deps.cluster.rpc.on(TELL_OUT_OF_STEP, (_, { siteId, partitions }) => this.onDirtyFlags(siteId, partitions));
   }
 
   get isCurrent(): boolean {
@@ -117,21 +116,18 @@ export class Resync {
     if (lists.size === 0) return;
     this.handingOver.add(site);
     const tell = async ([peer, list]: [Peer, number[]]) => {
-      const fill = (w: ByteWriter) => {
-        w.str(site.id);
-        for (const p of list) w.varint(p);
-      };
-      if (!breaks.losesDirtyFlags) await rpc.call(peer, TELL_OUT_OF_STEP, fill, MEMBER_MS);
+      if (!breaks.losesDirtyFlags)
+        await rpc.call(peer, TELL_OUT_OF_STEP, { siteId: site.id, partitions: list }, MEMBER_MS);
       for (const p of list) if (!this.coordinates(p)) site.endRepair(p);
     };
     await Promise.allSettled([...lists].map(tell));
     this.deps.timers.after(REST_MS, () => this.handingOver.delete(site));
   }
 
-  private onDirtyFlags(r: ByteReader): void {
-    const site = this.sites.get(r.str());
+  private onDirtyFlags(siteId: string, partitions: readonly number[]): void {
+    const site = this.sites.get(siteId);
     if (site === undefined) throw new Error('this node does not know the site');
-    while (!r.done) site.markDirty(r.varint());
+    for (const p of partitions) site.markDirty(p);
   }
 
   /**

@@ -18,7 +18,6 @@ import { Rpc } from '../cluster/bus/rpc.ts';
 import { OwnAddress } from '../cluster/discovery/own-address.ts';
 import { Listeners } from '../cluster/events/cluster-events.ts';
 import { MessageHandlers } from '../cluster/events/message-handlers.ts';
-import { readDemands } from '../cluster/outdated-files.ts';
 import { RepairStats } from '../cluster/repair/deps.ts';
 import { MerkleExchange } from '../cluster/repair/merkle-exchange.ts';
 import { KeyFetcher, type PeerTiming } from '../cluster/replication/key-fetcher.ts';
@@ -103,7 +102,7 @@ export class SiteBus {
     messages.onAsync(m.FETCH, (peer, r) => fetcher.onFetch(peer, r));
     messages.on(m.FETCHED, (peer, r) => fetcher.onFetched(peer, r));
     messages.onAsync(m.STATES, (peer, r) => stateTransfer.receiver.onStates(peer, r.buf, r.pos, r.end));
-    messages.on(m.STAMPS, (_, r) => cluster.outdatedFiles.learn(readDemands(r)));
+    messages.on(m.STAMPS, (_, demands) => cluster.outdatedFiles.learn(new Map(demands)));
     messages.on(m.STATES_TAKEN, (peer, r) => stateTransfer.onStatesTaken(peer, r));
     bus.start({
       ...IGNORE_BUS_EVENTS,
@@ -151,7 +150,8 @@ export class SiteBus {
   private onFrame(link: Link, kind: number, buf: Buffer, start: number, end: number): void {
     const node = this.nodes.get(link.nodeId)!;
     const asks = kind === m.CALL ? buf[start + RPC_KIND_OFFSET] : 0;
-    const isIntroduction = kind === m.ANSWER || kind === HEARTBEAT || asks === ASK_SITE_FACTS || asks === ASK_ADMISSION;
+    const isIntroduction =
+      kind === m.ANSWER || kind === HEARTBEAT.kind || asks === ASK_SITE_FACTS.kind || asks === ASK_ADMISSION.kind;
     if (node.site !== null || isIntroduction) this.messages.dispatch(node.peer, link, kind, buf, start, end);
     else link.destroy();
   }

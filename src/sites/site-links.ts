@@ -7,8 +7,9 @@
  * and the flush floors (the timestamps of each database's latest flush) are sent whenever they change.
  */
 
-import { type ByteReader, ByteWriter } from '../base/bytes.ts';
-import { writeFloors } from '../cluster/consensus/encoding.ts';
+import type { Codec, Input, Output } from '../base/codec.ts';
+import { sendMessage } from '../cluster/bus/messages.ts';
+import type { RpcType } from '../cluster/bus/rpc-types.ts';
 import { Listeners } from '../cluster/events/cluster-events.ts';
 import { RareWarnings } from '../ports/rare-warnings.ts';
 import { isFormerMember, OwnSiteError, SiteAdmission } from './admission.ts';
@@ -21,7 +22,7 @@ import { FEED, FEED_TAKEN, HEARTBEAT, SITE_TIMEOUT_MS, TELL_FLOORS, TELL_SITES }
 import { NEVER, type RemoteNode, type RemoteSite } from './remote-site.ts';
 import { Resync } from './resync.ts';
 import { SiteBus } from './site-bus.ts';
-import { readEntries, readFloors, type SiteEntry, type SiteList, siteNameOf } from './site-list.ts';
+import { readEntries, type SiteEntry, type SiteList, siteNameOf } from './site-list.ts';
 
 const BEAT_MS = 250;
 /**
@@ -86,12 +87,12 @@ export class SiteLinks {
       claims: () => this.resync.updateClaims(),
       isNew: () => list.isNew,
     });
-    messages.on(HEARTBEAT, (peer, r) => this.onHeartbeat(nodeOf(peer), r));
+    messages.on(HEARTBEAT, (peer, heartbeat) => this.onHeartbeat(nodeOf(peer), heartbeat));
     messages.on(FEED, (peer, r) => this.receiver.onFeed(nodeOf(peer), r.buf.subarray(r.pos, r.end)));
     messages.on(FEED_TAKEN, (peer, r) => this.sender.onTaken(nodeOf(peer), r));
     rpc.on(TELL_SITES, (_, r) => list.merge(readEntries(r)));
-    rpc.on(TELL_FLOORS, async (peer, r) => {
-      const [site, floors] = [list.get(nodeOf(peer).site!.id)!, readFloors(r)];
+    rpc.on(TELL_FLOORS, async (peer, floors) => {
+      const site = list.get(nodeOf(peer).site!.id)!;
       if (site.isForgotten || deps.cluster.otherSites.barsFloors(floors)) throw new Error('the flush is refused');
       const adopt = () => deps.server.adoptFloors(floors, `a client of site ${siteNameOf(site)}`);
       const isNew = deps.store.keys.databases.some(({ index, floor }) => floors[index] > floor);
@@ -309,8 +310,8 @@ export class SiteLinks {
       node.link.destroy();
       return;
     }
-    const tell = (what: number, fill: (w: ByteWriter) => void) =>
-      this.bus.rpc.call(node.peer, what, fill, SITE_TIMEOUT_MS).catch(() => node.link.destroy());
+    const tell = <Q extends Codec>(type: RpcType<Q>, question: Input<Q>) =>
+      this.bus.rpc.call(node.peer, type, question, SITE_TIMEOUT_MS).catch(() => node.link.destroy());
     if (node.sentList !== list.version) {
       const version = (node.sentList = list.version);
       void tell(TELL_SITES, (w) => list.write(w)).then(() => {
@@ -321,7 +322,7 @@ export class SiteLinks {
     if (node.sentFloors === sum) return;
     node.sentFloors = sum;
     const floors = this.deps.store.keys.databases.map((db) => db.floor);
-    void tell(TELL_FLOORS, (w) => writeFloors(w, floors)).then(() => {
+    void tell(TELL_FLOORS, floors).then(() => {
       node.confirmedFloors = sum;
     });
   }
@@ -331,26 +332,23 @@ export class SiteLinks {
     const { claims, reach } = this.resync;
     const upTo = Math.min(now, this.deliveredUpTo(site));
     site.deliveredAt = Math.max(site.deliveredAt, upTo);
-    const w = new ByteWriter(256);
-    w.u53(Math.max(0, Math.floor(clock.now() - (now - upTo))));
-    w.varint(cluster.ring.name.version);
     const told = `${reach} ${claims}`;
-    if (node.sentClaims !== told) {
-      w.varint(reach);
-      w.str(claims);
-    }
-    if (node.link.send(HEARTBEAT, w.buf, 0, w.pos)) node.sentClaims = told;
+    const heartbeat = {
+      upTo: Math.max(0, Math.floor(clock.now() - (now - upTo))),
+      layout: cluster.ring.name.version,
+      change: node.sentClaims === told ? null : { reach, claims },
+    };
+    if (sendMessage(node.link, HEARTBEAT, heartbeat)) node.sentClaims = told;
   }
 
-  private onHeartbeat(node: RemoteNode, r: ByteReader): void {
+  private onHeartbeat(node: RemoteNode, { upTo, layout, change }: Output<typeof HEARTBEAT.payload>): void {
     node.heardAt = this.deps.clock.monotonic();
-    const upTo = r.u53();
     // A node that does not know yet that a site is forgotten does not vouch for the writes that it has from that site.
     if (node.confirmedList >= this.list.versionOfLastRemoval) node.heardUpTo = upTo;
-    node.layout = r.varint();
-    if (r.done) return;
-    node.reach = r.varint();
-    node.claims = r.str();
+    node.layout = layout;
+    if (change === null) return;
+    node.reach = change.reach;
+    node.claims = change.claims;
     node.claimedAt = node.heardAt;
     node.isReady = true;
     this.activate(node);

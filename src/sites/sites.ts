@@ -90,8 +90,8 @@ export class Sites implements OtherSites {
       list.merge(readEntries(r));
       return list.save();
     });
-    cluster.rpc.on(TELL_BARRED, (peer, r) => {
-      if (cluster.membership.hasMember(peer.id)) cluster.membership.stayOut(r.str());
+    cluster.rpc.on(TELL_BARRED, (peer, why) => {
+      if (cluster.membership.hasMember(peer.id)) cluster.membership.stayOut(why);
     });
     // The list shows who has made a flush, so it must arrive before the flush floors, which a later listener sends.
     cluster.events.reminderDue.add((peer) => {
@@ -204,7 +204,7 @@ export class Sites implements OtherSites {
   barsFloors(floors: readonly number[], from?: Peer): boolean {
     const { cluster, store } = this.deps;
     const why = this.list.whyBarred(floors, store.keys.databases);
-    if (why !== null && from) cluster.rpc.call(from, TELL_BARRED, (w) => w.str(why), MEMBER_MS).catch(() => {});
+    if (why !== null && from) cluster.rpc.call(from, TELL_BARRED, why, MEMBER_MS).catch(() => {});
     return why !== null;
   }
 

@@ -1,7 +1,8 @@
 /**
  * The numeric codes of the messages on the cluster bus, and of the operations and flags inside REPLICATE and ACK
  * frames. They are part of the wire protocol (docs/internals/BUS.md). This file also defines which kinds of messages
- * must not overtake one another. These files define the payloads:
+ * must not overtake one another. A kind that is declared with `message` has its format here. These files encode the
+ * others:
  *
  *     cluster/replication/replicate-frame     REPLICATE, REPLICATE_UNAWAITED
  *     cluster/replication/ack-sender          ACK
@@ -10,23 +11,18 @@
  *     cluster/replication/key-fetcher         FETCH, FETCHED
  *     cluster/replication/state-transfer      STATES, STATES_TAKEN
  *     cluster/membership/gossip               GOSSIP
- *     cluster/membership/membership           RING, RING_NAME
+ *     cluster/membership/ring-state           RING
  *     cluster/bus/peers                       PING, PONG
  *     cluster/repair/merkle-exchange          EXCHANGE
  *     cluster/bus/rpc                         CALL, ANSWER
- *     cluster/repair/partition-transfer       CONFIRM
- *     services/keyspace/flushes               FLOORS
  *     cluster/leases/protocol                 ASK_LEASE, LEASE_GRANTED, PIN, PINNED, RETURN, RECALL
  *     services/pubsub/pubsub                  PUBLISHED
- *     server/execution/waiters                AWAIT, WAKE_WAITER
  *     cluster/readiness/lagging-peers         LAGGING
  *     services/pubsub/invalidation            CHANGED
  *     cluster/replication/single-coordinator  LEADS
  *     cluster/bus/watch-list                  ROLL_CALL
  *     cluster/consensus/encoding              GROUP
- *     cluster/list-peers                      GROUP_LIST
- *     cluster/outdated-files                  STAMPS
- *     services/pubsub/delivery-acks           ASK_DELIVERED, DELIVERED
+ *     cluster/readiness/read-lease            ASK_READ_LEASE, READ_LEASE, REVOKE_READ_LEASE, READ_LEASE_REVOKED
  *     services/pubsub/message-relay           MESSAGES, MESSAGES_HELD, ASK_MESSAGES, OLD_MESSAGES
  *
  * `sites/messages` has the kinds 56 to 58. These numbers have no meaning in version 12, but some had one earlier:
@@ -34,6 +30,47 @@
  * - The RPCs 4, 9, 10, 22, 28, 32 and 35.
  * - The flags 2 and 4 of FORWARD, and the flag 1 of FETCH.
  */
+import { ByteWriter } from '../../base/bytes.ts';
+import {
+  type Codec,
+  type Input,
+  json,
+  list,
+  optional,
+  pair,
+  rest,
+  str,
+  struct,
+  u8,
+  u53,
+  varint,
+} from '../../base/codec.ts';
+import type { Link } from './link.ts';
+
+/** A kind of message with the format of its payload. `MessageHandlers.on` decodes it, and `sendMessage` encodes it. */
+export interface MessageType<P extends Codec> {
+  readonly kind: number;
+  readonly payload: P;
+}
+
+export function message<P extends Codec>(kind: number, payload: P): MessageType<P> {
+  return { kind, payload };
+}
+
+const scratch = ByteWriter.scratch();
+
+/** Sends a message as `Link.send` does. Returns false if there is no link, or if the link is down. */
+export function sendMessage<P extends Codec>(link: Link | null, type: MessageType<P>, payload: Input<P>): boolean {
+  if (link === null) return false;
+  scratch.reset();
+  type.payload.write(scratch, payload);
+  return link.send(type.kind, scratch.buf, 0, scratch.pos);
+}
+
+/** A database, which travels and is read as its index. */
+export const database: Codec<number, { index: number }> = { write: (w, db) => w.u8(db.index), read: (r) => r.u8() };
+export const layoutName = struct({ version: varint, hash: u53 });
+export const partitionList = list(varint);
 
 /** Carries a coordinator's writes and key comparisons of one tick (one turn of the event loop) to a replica. */
 export const REPLICATE = 16;
@@ -73,9 +110,9 @@ export const EXCHANGE = 31;
 export const CALL = 32;
 export const ANSWER = 33;
 /** Announces that a new home replica has received all data of the listed partitions. */
-export const CONFIRM = 34;
+export const CONFIRM = message(34, struct({ layout: layoutName, partitions: partitionList }));
 /** Identifies the sender's ring without carrying it, so that the full ring is sent only where two nodes differ. */
-export const RING_NAME = 35;
+export const RING_NAME = message(35, struct({ layout: layoutName, digest: u53, gossipHash: optional(u53) }));
 
 /** A write, as a journal record. This and the following `OP_` codes are the operations of a REPLICATE frame. */
 export const OP_WRITE = 1;
@@ -143,7 +180,7 @@ export const DIVERGED_OPEN = 4;
  */
 export const DIVERGED_SEEN = 5;
 /** Carries each database's flush floor: the timestamp of its last flush, at or below which all writes are deleted. */
-export const FLOORS = 36;
+export const FLOORS = message(36, struct({ databases: list(struct({ index: u8, floor: u53 })), by: str }));
 /** Asks a coordinator for a lease on keys, so that a command at the sender can use them exclusively. */
 export const ASK_LEASE = 41;
 /** Grants or refuses a lease. A grant includes whatever state of the keys the requesting node lacks. */
@@ -165,9 +202,9 @@ export const FORWARDED_EARLY = 48;
 /** Carries a Pub/Sub message that is not kept, such as a keyspace event, for the receiver's subscribers. */
 export const PUBLISHED = 49;
 /** Tells a key's coordinator that a client of the sender is blocked on the key, or is no longer blocked. */
-export const AWAIT = 50;
+export const AWAIT = message(50, struct({ id: u53, action: u8, type: u8, db: database, key: str }));
 /** Tells a blocked client's node that data has arrived in the key on which the client is blocked. */
-export const WAKE_WAITER = 51;
+export const WAKE_WAITER = message(51, u53);
 /** Lists the nodes for which the sender holds many hints, and which have therefore missed many writes. */
 export const LAGGING = 52;
 /** Lists changed keys, so that the receiver can send invalidations to its clients that use client-side caching. */
@@ -186,20 +223,20 @@ export const GROUP = 60;
 /** Forwards a command on a key group like FORWARD_IN_ORDER, with an id that makes the command safe to retry. */
 export const FORWARD_TO_GROUP = 61;
 /** Reports the sender's list of key groups, and its step in a change of that list (`consensus/list-changes`). */
-export const GROUP_LIST = 62;
+export const GROUP_LIST = message(62, json);
 /**
  * Carries a frame like REPLICATE, for whose ACK no reply waits. That ACK may travel with a later message, and the
  * frame's fsync may wait for the journal's timer. The next REPLICATE, which may be empty, ends both delays.
  */
 export const REPLICATE_UNAWAITED = 63;
 /** Lists nodes, each with the lowest stamp that its files may have (`cluster/outdated-files`). */
-export const STAMPS = 64;
+export const STAMPS = message(64, rest(pair(str, u53)));
 /**
  * Asks the receiver to respond with DELIVERED when its subscribers have the messages that the listed connections have
  * published so far (`services/pubsub/delivery-acks`).
  */
-export const ASK_DELIVERED = 65;
-export const DELIVERED = 66;
+export const ASK_DELIVERED = message(65, struct({ id: u53, connections: rest(varint) }));
+export const DELIVERED = message(66, u53);
 /** Carries Pub/Sub messages that the sender has published, which every node of its site keeps for a while. */
 export const MESSAGES = 67;
 /** Tells up to which number the sender has the messages of each node. */
@@ -231,9 +268,9 @@ export function wakes(kind: number): boolean {
 }
 
 const IS_UPKEEP = new Uint8Array(256);
-for (const kind of [PING, PONG, ROLL_CALL, GOSSIP, RING, RING_NAME, CONFIRM, FLOORS, LAGGING, LEADS, CALL, ANSWER])
+for (const kind of [PING, PONG, ROLL_CALL, GOSSIP, RING, LAGGING, LEADS, CALL, ANSWER, MESSAGES_HELD])
   IS_UPKEEP[kind] = 1;
-IS_UPKEEP[STAMPS] = IS_UPKEEP[MESSAGES_HELD] = 1;
+for (const { kind } of [RING_NAME, CONFIRM, FLOORS, STAMPS]) IS_UPKEEP[kind] = 1;
 
 /**
  * Maps a message kind to its *lane*, a set of kinds that are delivered in order. A lane is identified by one of its
@@ -253,12 +290,12 @@ const LANES: ReadonlyMap<number, number> = new Map([
   [MESSAGES, REPLICATE],
   [MESSAGES_HELD, REPLICATE],
   [OLD_MESSAGES, REPLICATE],
-  [ASK_DELIVERED, REPLICATE],
+  [ASK_DELIVERED.kind, REPLICATE],
   // A grantor must have the lead's earlier writes, and a revocation must not overtake the grant that it ends.
   [ASK_READ_LEASE, REPLICATE],
   [REVOKE_READ_LEASE, READ_LEASE],
   // A vote for moving keys must arrive after the voter's writes to these keys.
-  [GROUP_LIST, REPLICATE],
+  [GROUP_LIST.kind, REPLICATE],
   // The commands of a client connection must start in order, whichever kind of message forwards them.
   [FORWARD_IN_ORDER, FORWARD],
   [FORWARD_TO_GROUP, FORWARD],
@@ -268,8 +305,8 @@ const LANES: ReadonlyMap<number, number> = new Map([
   [PUBLISHES, FORWARDED],
   // The gossip that expels a member must arrive before the layout that results from the expulsion.
   [RING, GOSSIP],
-  [RING_NAME, GOSSIP],
-  [CONFIRM, GOSSIP],
+  [RING_NAME.kind, GOSSIP],
+  [CONFIRM.kind, GOSSIP],
 ]);
 
 export function laneOf(kind: number): number {

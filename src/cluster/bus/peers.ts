@@ -188,7 +188,7 @@ export class Peers {
   readonly self: string;
   readonly detector = new FailureDetector();
   readonly byId = new Map<string, Peer>();
-  readonly watchList: WatchList;
+  readonly watchList: WatchList<Peer>;
   readonly clocks: WaitingClocks;
   epoch = 0;
   private listener: PeersListener | null = null;

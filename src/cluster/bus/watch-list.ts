@@ -12,7 +12,7 @@
  * notice a failure soon, and each still relies only on its own observations. Resting peers are also probed one at a
  * time in rotation, which detects a dead link that nothing else uses.
  */
-import type { Peer } from './peers.ts';
+import type { Link } from './link.ts';
 
 const NEIGHBOURS_EACH_SIDE = 2;
 /** The size of the largest cluster in which every node is a neighbour of every other node. */
@@ -27,7 +27,16 @@ export const TURN_MS = 500;
 /** The minimum time between two roll calls (heartbeats to all peers) at one node, in ms. */
 const ROLL_CALL_MS = 1000;
 
-export class WatchList {
+/** The part of `Peer` that the watch list uses. */
+interface Watchable {
+  readonly id: string;
+  readonly link: Link | null;
+  readonly isHealthy: boolean;
+  readonly lastPing: number;
+  watchedUntil: number;
+}
+
+export class WatchList<Peer extends Watchable> {
   /** The peers that currently get heartbeats. */
   readonly watched = new Set<Peer>();
   neighbours: ReadonlySet<Peer> = new Set();

@@ -11,7 +11,8 @@ import type { KeyMove } from '../../ring/key-move.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { GROUP } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
-import { ASK_GROUP, ASK_TIME, CallError } from '../bus/rpc.ts';
+import { CallError } from '../bus/rpc.ts';
+import { ASK_GROUP, ASK_TIME } from '../bus/rpc-types.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
 import type { Route } from '../replication/routes.ts';
 import { applyEntry, keysOf } from './applier.ts';
@@ -85,7 +86,7 @@ export class Groups {
     this.lostWrites = new LostWrites(deps);
     this.isFed = deps.isOwnedElsewhere;
     messages.on(GROUP, (peer, r) => this.onMessage(peer, r));
-    deps.rpc.on(ASK_GROUP, (peer, r, w) => this.answer(peer, r, w));
+    deps.rpc.onByHand(ASK_GROUP, (peer, r, w) => this.answer(peer, r, w));
   }
 
   /** True while this node serves no key, because its list of groups may differ from that of the other members. */
@@ -250,7 +251,7 @@ export class Groups {
     // A link delivers messages in order. Once a peer has responded to this RPC, all commands that it forwarded before
     // it learned of the handover have arrived here.
     const healthy = [...peers.byId.values()].filter((peer) => peer.isHealthy);
-    await Promise.allSettled(healthy.map((peer) => rpc.call(peer, ASK_TIME, () => {}, CURRENT_MS)));
+    await Promise.allSettled(healthy.map((peer) => rpc.call(peer, ASK_TIME, null, CURRENT_MS)));
     await sleep(1);
   }
 

@@ -3,9 +3,10 @@
  * status reports, copying keys to new voters, flushes and forced recovery.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { bool, type Codec, list, struct, u53 } from '../../base/codec.ts';
 import type { Peer } from '../bus/peers.ts';
-import { ASK_GROUP, type Rpc } from '../bus/rpc.ts';
-import { readFloors, writeFloors } from './encoding.ts';
+import type { Rpc } from '../bus/rpc.ts';
+import { ASK_GROUP } from '../bus/rpc-types.ts';
 
 /** Requests the state of the receiver's log and store. The response is a `Report`. */
 export const REPORT = 0;
@@ -56,22 +57,14 @@ export function askGroup(
   return rpc.call(peer, ASK_GROUP, writeRequest, timeoutMs);
 }
 
-export function writeReport(w: ByteWriter, report: Report): void {
-  for (const n of [report.disk, report.configurationNumber, report.ballot, report.last, report.applied, report.layout])
-    w.u53(n);
-  w.u8(Number(report.isWhole));
-  w.u8(Number(report.hasHandedOver));
-  writeFloors(w, report.floors);
-}
-
-export function readReport(r: ByteReader): Report {
-  const numbers = {
-    disk: r.u53(),
-    configurationNumber: r.u53(),
-    ballot: r.u53(),
-    last: r.u53(),
-    applied: r.u53(),
-    layout: r.u53(),
-  };
-  return { ...numbers, isWhole: r.u8() === 1, hasHandedOver: r.u8() === 1, floors: readFloors(r) };
-}
+export const { write: writeReport, read: readReport }: Codec<Report> = struct({
+  disk: u53,
+  configurationNumber: u53,
+  ballot: u53,
+  last: u53,
+  applied: u53,
+  layout: u53,
+  isWhole: bool,
+  hasHandedOver: bool,
+  floors: list(u53),
+});

@@ -4,16 +4,17 @@
  */
 import { assert } from '../../base/assert.ts';
 import { ByteReader } from '../../base/bytes.ts';
+import { byHand, type Codec, type Output } from '../../base/codec.ts';
 import { recycleBuffer } from '../../base/spare-buffers.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Link } from '../bus/link.ts';
-import { FORWARD, FORWARD_IN_ORDER, FORWARDED, FORWARDED_EARLY } from '../bus/messages.ts';
+import { FORWARD, FORWARD_IN_ORDER, FORWARDED, FORWARDED_EARLY, type MessageType, message } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 
 /** A handler that reads the link's receive buffer directly. The bytes are valid only until the handler returns. */
 type InPlaceHandler = (peer: Peer, buf: Buffer, start: number, end: number, link: Link) => void;
 /** A handler that gets its own copy of the message, which it may keep for several ticks. */
-type Handler = (peer: Peer, r: ByteReader, link: Link) => void;
+type Handler<T> = (peer: Peer, message: T, link: Link) => void;
 
 /**
  * Handles the messages that arrive once for each forwarded command. They bypass the table of handlers, because a method
@@ -49,11 +50,15 @@ export class MessageHandlers {
     this.byKind.set(kind, handler);
   }
 
-  on(kind: number, handler: Handler): void {
+  /** Registers a handler. It gets the decoded payload of a declared message, and a reader for a plain kind. */
+  on(kind: number, handler: Handler<ByteReader>): void;
+  on<P extends Codec>(type: MessageType<P>, handler: Handler<Output<P>>): void;
+  on(type: number | MessageType<Codec>, handler: Handler<never>): void {
+    const { kind, payload } = typeof type === 'number' ? message(type, byHand) : type;
     this.onInPlace(kind, (peer, buf, start, end, link) => {
       // A message at offset 0 was reassembled from fragments and already has its own buffer, so it needs no copy.
       const bytes = buf.subarray(start, end);
-      handler(peer, new ByteReader(start === 0 ? bytes : Buffer.from(bytes)), link);
+      handler(peer, payload.read(new ByteReader(start === 0 ? bytes : Buffer.from(bytes))) as never, link);
     });
   }
 

@@ -11,7 +11,8 @@ import { CLOCK_TOLERANCE_MS } from '../../base/limits.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { describeOff, isOff, type NodeTime, nearestIn, type Vote, voteOf } from '../../causality/node-time.ts';
 import type { Peers } from '../bus/peers.ts';
-import { ASK_TIME, type Rpc } from '../bus/rpc.ts';
+import type { Rpc } from '../bus/rpc.ts';
+import { ASK_TIME } from '../bus/rpc-types.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
 import type { OtherSites, Voter } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
@@ -70,11 +71,7 @@ export class ClockVote {
 
   answerOn(rpc: Rpc): void {
     const { time } = this.deps;
-    rpc.on(ASK_TIME, (_, __, w) => {
-      w.f64(time.now());
-      w.f64(time.wallNow());
-      w.u8(time.isConfirmed ? 1 : 0);
-    });
+    rpc.on(ASK_TIME, () => ({ time: time.now(), wall: time.wallNow(), isConfirmed: time.isConfirmed }));
   }
 
   /** Called when another voter may be reachable. A node whose time is unconfirmed holds a round before it serves. */
@@ -149,10 +146,10 @@ export class ClockVote {
   private async ask(voter: Voter): Promise<Answer | null> {
     const { time } = this.deps;
     const before = time.monotonic();
-    const r = await voter.rpc.call(voter.peer, ASK_TIME, () => {}, CLOCK_TOLERANCE_MS);
+    const theirs = await voter.rpc.call(voter.peer, ASK_TIME, null, CLOCK_TOLERANCE_MS);
     const after = time.monotonic();
     if (after - before >= CLOCK_TOLERANCE_MS) return null;
-    const theirs = voteOf(r.f64(), before, after);
-    return { voter, time: theirs, wall: voteOf(r.f64(), before, after), isConfirmed: r.u8() === 1 };
+    const vote = (ms: number) => voteOf(ms, before, after);
+    return { voter, time: vote(theirs.time), wall: vote(theirs.wall), isConfirmed: theirs.isConfirmed };
   }
 }

@@ -14,7 +14,7 @@
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
-import type { Clock, Timers } from '../../ports/clock.ts';
+import { type Clock, type Timers, until } from '../../ports/clock.ts';
 import { wouldExceed } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
@@ -137,8 +137,8 @@ export function allowForManyKeys(store: Store, { extraMs }: { readonly extraMs: 
  */
 export async function waitForSync(deps: LeasesDeps, places: readonly KeyPlace[], extraMs: number): Promise<void> {
   const partitions = [...new Set(places.map(({ slot }) => deps.store.keys.partitionOf(slot)))];
-  for (let ms = 0; ms < SYNC_WAIT_SHARE * extraMs && !partitions.every((p) => deps.isInSync(p)); ms += SYNC_LOOK_MS)
-    await new Promise<void>((resolve) => deps.timers.after(SYNC_LOOK_MS, resolve));
+  const isInSync = () => partitions.every((p) => deps.isInSync(p));
+  await until(deps.timers, isInSync, { everyMs: SYNC_LOOK_MS, limitMs: SYNC_WAIT_SHARE * extraMs });
 }
 
 /** Reads the keys' flags for OBJECT ENCODING from the end of a message. The list is empty if the peer sent none. */

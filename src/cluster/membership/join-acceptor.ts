@@ -5,7 +5,7 @@
  * node that has lost its disk takes the place of the member that it used to be (see `member-replacement.ts`).
  */
 
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { ByteWriter } from '../../base/bytes.ts';
 import type { Timer } from '../../ports/clock.ts';
 import { claiming } from '../../ring/claim.ts';
 import type { Layout, Member } from '../../ring/layout.ts';
@@ -13,7 +13,7 @@ import { canonicalMembers } from '../../ring/layout.ts';
 import type { Peer } from '../bus/peers.ts';
 import type { AddressBook } from '../discovery/address-book.ts';
 import type { ClusterMerge } from './cluster-merge.ts';
-import { type JoinRequest, readRequest, writeAnswer } from './join-message.ts';
+import { type JoinRequest, writeAnswer } from './join-message.ts';
 import type { LastHeard } from './last-heard.ts';
 import { othersHaveAll, predecessorOf, SILENT_MS } from './member-replacement.ts';
 import type { MembershipDeps } from './membership-deps.ts';
@@ -30,7 +30,7 @@ export interface AcceptorView {
   readonly lastHeard: LastHeard;
   hasExpelled(id: string): boolean;
   isLeaving(id: string): boolean;
-  lacksMajority(lost?: readonly string[]): boolean;
+  readonly requests: { lacksMajority(): boolean };
   memberOf(id: string): Member | null;
   expel(id: string, by: string): void;
   advance(layout: Layout, n?: number): void;
@@ -64,10 +64,9 @@ export class JoinAcceptor {
     this.timer?.cancel();
   }
 
-  onJoinRequest(peer: Peer, r: ByteReader, w: ByteWriter): void {
+  onJoinRequest(peer: Peer, request: JoinRequest, w: ByteWriter): void {
     const { membership } = this;
     const { ring } = membership;
-    const request = readRequest(r);
     const { id } = canonicalMembers([{ ...request.member, weight: 1 }])[0];
     if (id !== peer.id) throw new Error('the join request names a node other than its sender');
     if (ring.layout === null || membership.isExpelled) throw new Error('the contacted node belongs to no cluster');
@@ -83,7 +82,7 @@ export class JoinAcceptor {
     const isNew = request.wantsMembership && !ring.isMember(id) && !membership.isLeaving(id) && membership.isMember;
     const { replaces, delay } = isNew ? this.judgeReplacement(request) : { replaces: null, delay: '' };
     if (delay === ADDRESS_IN_USE) throw new Error(delay);
-    if (isNew && replaces === null && membership.lacksMajority())
+    if (isNew && replaces === null && membership.requests.lacksMajority())
       throw new Error('the contacted node reaches no majority of the members');
     if (isNew && delay === '') {
       this.joiners.set(id, request);

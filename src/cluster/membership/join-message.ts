@@ -1,4 +1,4 @@
-/** Encodes and decodes the JOIN RPC, by which a node asks to enter a cluster. */
+/** The contents of the JOIN RPC, by which a node asks to enter a cluster, and the encoding of its answer. */
 import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import type { Member } from '../../ring/layout.ts';
 import type { Charter } from '../../store/identity.ts';
@@ -27,30 +27,6 @@ export interface JoinAnswer {
   readonly whyDelayed: string;
   /** The stable names of the cluster's nodes, by node id. */
   readonly names: ReadonlyMap<string, string>;
-}
-
-export function writeRequest(
-  w: ByteWriter,
-  { wantsMembership, member, partitions, name, databases, since }: JoinRequest,
-): void {
-  w.u8(wantsMembership ? 1 : 0);
-  for (const s of [member.id, member.host, member.zone, member.bus, member.client]) w.str(s);
-  w.varint(member.weight);
-  w.varint(partitions);
-  w.str(name);
-  w.u53(since);
-  writeList(w, databases, (db) => w.varint(db));
-}
-
-export function readRequest(r: ByteReader): JoinRequest {
-  return {
-    wantsMembership: r.u8() === 1,
-    member: { id: r.str(), host: r.str(), zone: r.str(), bus: r.str(), client: r.str(), weight: r.varint() },
-    partitions: r.varint(),
-    name: r.str(),
-    since: r.u53(),
-    databases: readList(r, () => r.varint()),
-  };
 }
 
 export function writeAnswer(w: ByteWriter, ring: Ring, answer: Omit<JoinAnswer, 'ring'>): void {

@@ -21,9 +21,10 @@ import type { Link } from '../bus/link.ts';
 import { compareClusters } from '../bus/link-policy.ts';
 import { ANSWER, CALL, GOSSIP, RING } from '../bus/messages.ts';
 import { Peer } from '../bus/peers.ts';
-import { ASK_JOIN, Rpc } from '../bus/rpc.ts';
+import { Rpc } from '../bus/rpc.ts';
+import { ASK_JOIN } from '../bus/rpc-types.ts';
 import { type AcceptorView, ADDRESS_IN_USE, JoinAcceptor } from './join-acceptor.ts';
-import { type JoinAnswer, type JoinRequest, readAnswer, writeRequest } from './join-message.ts';
+import { type JoinAnswer, type JoinRequest, readAnswer } from './join-message.ts';
 import type { MembershipDeps, MembershipOptions } from './membership-deps.ts';
 import type { RingState } from './ring-state.ts';
 
@@ -98,7 +99,7 @@ export class Join {
       () => false,
     );
     for (const rpc of [this.rpc, deps.rpc])
-      rpc.on(ASK_JOIN, (peer, r, w) => this.joinAcceptor.onJoinRequest(peer, r, w));
+      rpc.onByHand(ASK_JOIN, (peer, request, w) => this.joinAcceptor.onJoinRequest(peer, request, w));
   }
 
   start(): void {
@@ -320,7 +321,7 @@ export class Join {
     this.nextAsk = now + JOIN_RETRY_MS;
     const request = this.request(contact.link!);
     rpc
-      .call(contact, ASK_JOIN, (w) => writeRequest(w, request), JOIN_TIMEOUT_MS)
+      .call(contact, ASK_JOIN, request, JOIN_TIMEOUT_MS)
       .then((r) => this.onJoinAnswer(readAnswer(r), contact.id))
       .catch(({ message }: Error) => {
         // If this node went on asking, it would take that member's place during the member's next restart.

@@ -1,6 +1,7 @@
 /**
- * Tracks which nodes belong to the cluster (Dynamo paper, 4.8). This file drives gossip, handles departures, and
- * distributes the *layout*: the versioned assignment of partitions to members. `join.ts` covers how a node enters.
+ * Tracks which nodes belong to the cluster (Dynamo paper, 4.8). This file acts on gossip, handles departures, and
+ * distributes the *layout*: the versioned assignment of partitions to members. `join.ts` covers how a node enters,
+ * `gossip-rounds.ts` when gossip is exchanged, and `operator-requests.ts` what operators ask for.
  *
  * A layout travels as part of the ring state (`ring-state.ts`). It is pushed to all peers when it changes, and compared
  * by hash in each gossip round. `membership-storage.ts` saves the ring and the gossip entries for a restart.
@@ -11,25 +12,25 @@
  * Only a member may remove another member (`believes` has the exception), and every node logs who requested a removal.
  */
 
-import { isIp, parseAddress } from '../../base/address.ts';
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ByteReader } from '../../base/bytes.ts';
 import type { Timer } from '../../ports/clock.ts';
 import { type Layout, layoutHash, type Member } from '../../ring/layout.ts';
 import type { Hello } from '../bus/handshake.ts';
 import type { Link } from '../bus/link.ts';
-import { KNOWN_NODE, MET, type Reason } from '../bus/link-policy.ts';
+import { KNOWN_NODE, type Reason } from '../bus/link-policy.ts';
 import { GOSSIP, RING, RING_NAME } from '../bus/messages.ts';
-import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
 import { AddressBook } from '../discovery/address-book.ts';
 import { AbsenceWatch } from './absence-watch.ts';
 import { ClusterMerge } from './cluster-merge.ts';
 import { DuplicateNode } from './duplicate-node.ts';
 import { type Entry, effectiveMark, type Facts, GOSSIP_MS, Gossip, type GossipChange } from './gossip.ts';
+import { GossipRounds, send } from './gossip-rounds.ts';
 import { Join } from './join.ts';
 import { LastHeard } from './last-heard.ts';
 import { LayoutPlanner } from './layout-planner.ts';
 import type { MembershipDeps, MembershipOptions } from './membership-deps.ts';
 import { MembershipStorage } from './membership-storage.ts';
+import { OperatorRequests } from './operator-requests.ts';
 import { ownHello } from './own-hello.ts';
 import { ReplicaCount } from './replica-count.ts';
 import { Ring, type RingState } from './ring-state.ts';
@@ -51,10 +52,6 @@ export interface MembershipListener {
   onGone(id: string): void;
 }
 
-function send(links: Iterable<Link>, kind: number, bytes: Buffer): void {
-  for (const link of links) link.send(kind, bytes, 0, bytes.length);
-}
-
 export class Membership {
   readonly gossip: Gossip;
   readonly ring: Ring;
@@ -65,6 +62,8 @@ export class Membership {
   readonly planner: LayoutPlanner;
   readonly lastHeard: LastHeard;
   readonly absences: AbsenceWatch;
+  readonly requests: OperatorRequests;
+  private readonly rounds: GossipRounds;
   private readonly replicaCount: ReplicaCount;
   readonly storage: MembershipStorage;
   private readonly seedLookup: SeedLookup;
@@ -102,6 +101,8 @@ export class Membership {
     this.gossip = new Gossip(nodeId, { ...this.factsOfSession(session), ...standing }, deps.seeds.list);
     this.addressBook = new AddressBook(deps.bus, deps.seeds, deps.ownAddress);
     this.storage = new MembershipStorage(deps, this);
+    this.rounds = new GossipRounds(deps, this);
+    this.requests = new OperatorRequests(deps.peers, this);
     this.seedLookup = new SeedLookup(deps, this);
     this.planner = new LayoutPlanner(deps, this);
     this.lastHeard = new LastHeard(deps, this);
@@ -255,7 +256,7 @@ export class Membership {
   announce(facts: Partial<Pick<Facts, 'incarnation' | 'holdsKeys' | 'leaving'>>): void {
     this.gossip.change(facts);
     this.storage.save();
-    send(this.links(), GOSSIP, this.gossip.messageAbout(this.self)!);
+    send(this.rounds.links(), GOSSIP, this.gossip.messageAbout(this.self)!);
   }
 
   /**
@@ -355,11 +356,6 @@ export class Membership {
 
   // ------------------------------------------------------------------ gossip
 
-  /** Returns the links to gossip over: those to peers and, before a cluster exists, to other nodes without one. */
-  private links(): Link[] {
-    return [...this.deps.bus.links()].filter((l) => !this.joining.isStranger(l) || this.joining.areBothFresh(l));
-  }
-
   /** Learns this node's own address from the local end of a link, and gossips the address if it has changed. */
   learnAddress(link: Link): void {
     const { ownAddress } = this.deps;
@@ -371,65 +367,11 @@ export class Membership {
       this.addressBook.dial();
       this.storage.save();
     }
-    this.noteName(link);
-    this.beginGossip(link);
-  }
-
-  private beginGossip(link: Link): void {
-    send([link], GOSSIP, this.gossip.digest());
-    if (this.ring.layout !== null) this.sendRingName(link);
-  }
-
-  /** Records a peer's stable name, so that the peer can be recognized if it returns with an empty disk and a new id. */
-  private noteName({ nodeId, hello }: Link): void {
-    const { names } = this.addressBook;
-    const name = hello.standing?.name || this.deps.seeds.nameOf(hello.bus);
-    // If the peer has no name now, keep a recorded DNS name, because DNS may drop a node before it shuts down. A
-    // recorded IP address is deleted, because the peer no longer uses that address.
-    const known = names.get(nodeId);
-    if (name === known || (name === '' && (known === undefined || !isIp(parseAddress(known)?.host ?? '')))) return;
-    if (name === '') names.delete(nodeId);
-    else names.set(nodeId, name);
-    this.storage.save();
-  }
-
-  /**
-   * Sends the layout's version and a hash of the ring state. A receiver whose ring differs responds with its own.
-   * @param gossipHash A cheap substitute for a gossip digest. A receiver whose hash differs starts an exchange.
-   */
-  private sendRingName(link: Link, gossipHash?: number): void {
-    const w = new ByteWriter(32);
-    w.varint(this.ring.name.version);
-    w.u53(this.ring.name.hash);
-    w.u53(this.ring.digest());
-    if (gossipHash !== undefined) w.u53(gossipHash);
-    link.send(RING_NAME, w.buf, 0, w.pos);
-  }
-
-  /**
-   * Returns true if this node can skip its gossip heartbeat and send only a hash of its entries. That is the case for a
-   * member of a large cluster that reaches all other members.
-   *
-   * Heartbeats change every entry in every round, so an exchange grows with the cluster. They are needed only by a node
-   * that cannot reach this one, or that tracks whether former members are still running.
-   */
-  private isCalm(): boolean {
-    const { members } = this.ring;
-    if (members.length <= SMALL_CLUSTER_NODES || !this.isMember) return false;
-    return members.every((id) => this.deps.peers.isHealthy(id));
+    this.rounds.greet(link);
   }
 
   private gossipRound(): void {
-    const links = this.links();
-    const isCalm = this.isCalm();
-    if (!isCalm) this.gossip.beat();
-    for (const address of this.gossip.partners(this.deps.random)) {
-      const link = links.find((l) => l.address === address || this.gossip.entry(l.nodeId)?.facts.bus === address);
-      if (link === undefined) continue;
-      if (isCalm) this.sendRingName(link, this.gossip.hash());
-      else this.beginGossip(link);
-    }
-    for (const link of links) this.noteName(link);
+    this.rounds.run();
     this.lastHeard.noteNews();
     this.absences.check();
     this.replicaCount.check();
@@ -450,13 +392,8 @@ export class Membership {
       const hash = layoutHash(ring.layout);
       if (this.layoutsHeard.get(link) !== hash) this.listener?.onPeerLayout(link.nodeId);
       this.layoutsHeard.set(link, hash);
-    } else if (kind === RING_NAME) {
-      const r = new ByteReader(buf, start, end);
-      r.varint();
-      r.u53();
-      const digest = r.u53();
-      if (!r.done && r.u53() !== this.gossip.hash()) this.beginGossip(link);
-      if (this.ring.layout !== null && digest !== this.ring.digest()) send([link], RING, this.ring.bytes());
+    } else if (kind === RING_NAME.kind) {
+      this.rounds.onRingName(link, RING_NAME.payload.read(new ByteReader(buf, start, end)));
     }
   }
 
@@ -506,7 +443,7 @@ export class Membership {
     return false;
   }
 
-  // ------------------------------------------------------------------ what operators ask for
+  // ------------------------------------------------------------------ expulsions and sessions
 
   /** Returns all nodes known to gossip that have neither left nor been expelled. */
   knownNodes(): { id: string; facts: Facts }[] {
@@ -533,7 +470,7 @@ export class Membership {
     this.deps.log.warn({ node: id.slice(0, 8), by }, 'a node is expelled: the cluster no longer accepts its data');
     this.addressBook.names.delete(id);
     const bytes = this.gossip.messageAbout(id, by);
-    if (bytes !== null) send(this.links(), GOSSIP, bytes);
+    if (bytes !== null) send(this.rounds.links(), GOSSIP, bytes);
     this.listener?.onGone(id);
   }
 
@@ -549,52 +486,6 @@ export class Membership {
     const { host, zone, weight } = this.options;
     const { bus, client } = this.deps.ownAddress;
     return { session, nonce: this.deps.random.bytes(4).readUInt32LE(0), bus, client, host, zone, weight };
-  }
-
-  /**
-   * Announces that this node wants to leave, so that the next planned layout omits it. A peer which has asked this
-   * node to leave has the news before it gets the response.
-   */
-  leave(): void {
-    this.announce({ leaving: true });
-  }
-
-  /** Contacts the node at this bus address. */
-  meet(address: string): void {
-    this.addressBook.add(address, MET);
-  }
-
-  /** Marks a non-member as having left, so that this node and, through gossip, all others stop dialing it. */
-  forget(id: string): void {
-    this.gossip.mark(id, 'left');
-    this.addressBook.note(id, '');
-    this.addressBook.dial();
-    this.storage.save();
-  }
-
-  /**
-   * Returns true unless this node reaches a majority of the members. The others may have moved partitions meanwhile, and
-   * a layout from this node would give those back to replicas that have deleted their copies. Half is enough in a
-   * cluster of fewer than N members, where the next node takes no partition from anybody.
-   * @param lost The ids of nodes that an operator removes. A removal needs more than half of the members, unless it
-   *   names all unreachable ones, which is how the last survivors go on.
-   */
-  lacksMajority(lost: readonly string[] = []): boolean {
-    if (lost.length > 0) return this.missedByMinority().some((id) => !lost.includes(id));
-    const { reached, away } = this.attendance();
-    return this.ring.members.length < this.ring.n ? away.length > reached.length : away.length >= reached.length;
-  }
-
-  /** Returns the ids of the unreachable members, or none if this node reaches more than half of the members. */
-  missedByMinority(): string[] {
-    const { reached, away } = this.attendance();
-    return away.length >= reached.length ? away : [];
-  }
-
-  private attendance(): { reached: string[]; away: string[] } {
-    const { members } = this.ring;
-    const reached = members.filter((id) => this.deps.peers.isHealthy(id));
-    return { reached, away: members.filter((id) => !reached.includes(id) && !this.hasExpelled(id)) };
   }
 
   /** Returns true if the node `id` has announced that it wants to leave the cluster. */

@@ -9,7 +9,7 @@
 import { claiming } from '../../ring/claim.ts';
 import type { Layout } from '../../ring/layout.ts';
 import type { Peer } from '../bus/peers.ts';
-import { ASK_REPLICA_COUNT } from '../bus/rpc.ts';
+import { ASK_REPLICA_COUNT } from '../bus/rpc-types.ts';
 import type { MembershipDeps } from './membership-deps.ts';
 import type { Ring } from './ring-state.ts';
 
@@ -38,10 +38,7 @@ export class ReplicaCount {
     this.deps = deps;
     this.requested = requested;
     this.membership = membership;
-    deps.rpc.on(ASK_REPLICA_COUNT, (_peer, _r, w) => {
-      w.varint(this.requested());
-      w.varint(membership.ring.n);
-    });
+    deps.rpc.on(ASK_REPLICA_COUNT, () => ({ requested: this.requested(), used: membership.ring.n }));
   }
 
   /** Tries to change N if `cluster-n` differs from it. Runs once per gossip round. */
@@ -95,8 +92,7 @@ export class ReplicaCount {
   /** Returns a peer's `cluster-n` and the N that it uses, or null if the peer does not answer. */
   private async ask(peer: Peer): Promise<{ requested: number; used: number } | null> {
     try {
-      const r = await this.deps.rpc.call(peer, ASK_REPLICA_COUNT, () => {}, ASK_MS);
-      return { requested: r.varint(), used: r.varint() };
+      return await this.deps.rpc.call(peer, ASK_REPLICA_COUNT, null, ASK_MS);
     } catch {
       return null;
     }

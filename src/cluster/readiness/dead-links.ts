@@ -12,10 +12,10 @@
  * confirmed the dead link for `DEAD_LINK_MS`.
  */
 import { assert } from '../../base/assert.ts';
-import type { ByteWriter } from '../../base/bytes.ts';
-import type { BasicPorts } from '../../ports/clock.ts';
+import { type BasicPorts, sleep } from '../../ports/clock.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
-import { ASK_DETOUR, type Rpc } from '../bus/rpc.ts';
+import type { Rpc } from '../bus/rpc.ts';
+import { ASK_DETOUR } from '../bus/rpc-types.ts';
 import type { Ring } from '../membership/ring-state.ts';
 
 /** Commands wait for the result of a probe for at most this many ms, plus two round trips. */
@@ -54,7 +54,7 @@ export class DeadLinks {
 
   constructor(deps: Deps) {
     this.deps = deps;
-    deps.rpc.on(ASK_DETOUR, (from, request) => this.onProbe(from.id, request.str(), request.str()));
+    deps.rpc.on(ASK_DETOUR, (from, { asker, lost }) => this.onProbe(from.id, asker, lost));
   }
 
   /** True if commands must wait for the result of a probe. */
@@ -89,7 +89,7 @@ export class DeadLinks {
     const probes = ring.isOwner(peer.id) ? this.probe(peer.id) : [];
     if (probes.length === 0) return;
     this.blockingProbes++;
-    const timeout = new Promise<void>((resolve) => timers.after(HOLD_MS + 2 * peers.latencyMs(peer), resolve));
+    const timeout = sleep(timers, HOLD_MS + 2 * peers.latencyMs(peer));
     void Promise.race([timeout, Promise.any(probes).catch(() => {})]).then(() => {
       assert(this.isProbing, 'each wait for a probe ends once');
       this.blockingProbes--;
@@ -121,11 +121,7 @@ export class DeadLinks {
   }
 
   private call(id: string, asker: string, lost: string): Promise<unknown> {
-    const fill = (request: ByteWriter) => {
-      request.str(asker);
-      request.str(lost);
-    };
-    return this.deps.rpc.call(this.deps.peers.get(id), ASK_DETOUR, fill, PROBE_MS);
+    return this.deps.rpc.call(this.deps.peers.get(id), ASK_DETOUR, { asker, lost }, PROBE_MS);
   }
 
   /** Handles a probe, either as the relay or as the lost node. The probe fails if this method throws. */

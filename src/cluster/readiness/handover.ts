@@ -10,7 +10,7 @@
  * avoids these errors, so every wait for it is limited to `HANDOVER_MS`.
  */
 import { assert } from '../../base/assert.ts';
-import type { Clock } from '../../ports/clock.ts';
+import { type Clock, type Timers, until } from '../../ports/clock.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer } from '../bus/peers.ts';
@@ -28,12 +28,12 @@ interface ClusterView {
   readonly replicator: { unfinishedQuorumBatches(): readonly { readonly n: number }[] };
   readonly takeover: { askToRelease(peer: Peer, partitions: readonly number[]): Promise<unknown> };
   flushWrites(): void;
-  sleep(ms: number): Promise<void>;
 }
 
 interface Deps {
   store: Store;
   clock: Clock;
+  timers: Timers;
 }
 
 /**
@@ -138,12 +138,11 @@ export class Handover {
    */
   async release(partitions: readonly number[]): Promise<void> {
     const { cluster } = this;
-    const { clock, store } = this.deps;
-    const until = clock.monotonic() + HANDOVER_MS;
-    const waitWhile = async (isBusy: () => boolean) => {
-      while (cluster.ring.layout !== null && isBusy() && clock.monotonic() < until)
-        await cluster.sleep(RELEASE_POLL_MS);
-    };
+    const { clock, store, timers } = this.deps;
+    const end = clock.monotonic() + HANDOVER_MS;
+    const givesUp = () => clock.monotonic() >= end;
+    const waitWhile = (isBusy: () => boolean) =>
+      until(timers, () => cluster.ring.layout === null || !isBusy(), { everyMs: RELEASE_POLL_MS, givesUp });
     const released = new Set(partitions);
     await waitWhile(() =>
       partitions.some((partition) => cluster.routes.coordinates(partition) || this.awaited.has(partition)),

@@ -5,7 +5,8 @@
  * tell a peer that was stopped from one that it has lost.
  */
 import type { Peer, Peers } from '../bus/peers.ts';
-import { type Rpc, TELL_STOPPING } from '../bus/rpc.ts';
+import type { Rpc } from '../bus/rpc.ts';
+import { TELL_STOPPING } from '../bus/rpc-types.ts';
 
 interface ClusterView {
   readonly self: string;
@@ -49,6 +50,6 @@ export class StoppingNodes {
 
   /** A peer that misses the announcement takes the stop for a failure. */
   private tell(peer: Peer): Promise<unknown> {
-    return this.cluster.rpc.call(peer, TELL_STOPPING, () => {}, ANNOUNCE_TIMEOUT_MS).catch(() => {});
+    return this.cluster.rpc.call(peer, TELL_STOPPING, null, ANNOUNCE_TIMEOUT_MS).catch(() => {});
   }
 }

@@ -13,11 +13,11 @@
  * Nodes may briefly disagree about it. `handover` hides that disagreement from clients.
  */
 import { assert } from '../../base/assert.ts';
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
-import { CallError, type Rpc, TELL_TAKEOVER } from '../bus/rpc.ts';
+import { CallError, type Rpc } from '../bus/rpc.ts';
+import { TELL_TAKEOVER } from '../bus/rpc-types.ts';
 import type { ClusterEvents } from '../events/cluster-events.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import { HANDOVER_MS, type Handover } from './handover.ts';
@@ -86,7 +86,7 @@ export class Takeover {
     this.cluster = cluster;
     this.store = store;
     this.partitions = store.keys.partitions;
-    cluster.rpc.on(TELL_TAKEOVER, (peer, request, response) => this.onAnnouncement(peer, request, response));
+    cluster.rpc.on(TELL_TAKEOVER, (peer, { upTo, toRelease }) => this.onAnnouncement(peer, upTo, toRelease));
   }
 
   /** This node has taken over those of its partitions whose numbers are below this number. */
@@ -208,11 +208,7 @@ export class Takeover {
 
   /** Asks the previous coordinator to release the partitions (`Handover.release`), and resolves when it has. */
   askToRelease(peer: Peer, partitions: readonly number[]): Promise<unknown> {
-    const fill = (request: ByteWriter) => {
-      request.varint(this.upTo);
-      for (const partition of partitions) request.varint(partition);
-    };
-    return this.cluster.rpc.call(peer, TELL_TAKEOVER, fill, HANDOVER_MS);
+    return this.cluster.rpc.call(peer, TELL_TAKEOVER, { upTo: this.upTo, toRelease: partitions }, HANDOVER_MS);
   }
 
   /** True if this node is held or still builds its Merkle trees, or if any node is under client load. */
@@ -265,8 +261,8 @@ export class Takeover {
     this.uninformedPeers.delete(peer);
     handover.expect();
     try {
-      const response = await rpc.call(peer, TELL_TAKEOVER, (request) => request.varint(upTo), ANNOUNCE_TIMEOUT_MS);
-      this.responses.set(peer, response.u8());
+      const response = await rpc.call(peer, TELL_TAKEOVER, { upTo, toRelease: [] }, ANNOUNCE_TIMEOUT_MS);
+      this.responses.set(peer, response);
     } catch (error) {
       // A retry is useless after a refusal. It is also useless if the link is down, because the peer then forgets that
       // this node is warming, and `onLinkUp` announces it again.
@@ -275,16 +271,15 @@ export class Takeover {
     }
   }
 
-  /** Handles a peer's announcement: its `upTo`, followed by any partitions that this node is asked to release. */
-  private async onAnnouncement(peer: Peer, request: ByteReader, response: ByteWriter): Promise<void> {
+  /** Handles a peer's announcement: its `upTo`, and any partitions that this node is asked to release. */
+  private async onAnnouncement(peer: Peer, upTo: number, named: readonly number[]): Promise<number> {
     const { handover } = this.cluster;
     handover.expect();
     this.cluster.flushWrites();
-    this.recordProgress(peer.id, request.varint());
-    const toRelease: number[] = [];
-    while (!request.done && toRelease.length < this.partitions) toRelease.push(request.varint());
+    this.recordProgress(peer.id, upTo);
+    const toRelease = named.slice(0, this.partitions);
     if (toRelease.length > 0) await handover.release(toRelease.filter((partition) => partition < this.partitions));
-    response.u8((this.store.scheduler.isAsked ? HAS_CLIENTS : 0) | (this.isSlow(peer) ? FINDS_SENDER_SLOW : 0));
+    return (this.store.scheduler.isAsked ? HAS_CLIENTS : 0) | (this.isSlow(peer) ? FINDS_SENDER_SLOW : 0);
   }
 
   private isSlow(peer: Peer): boolean {

@@ -15,7 +15,7 @@
  */
 import type { Task } from '../../background/task.ts';
 import { tunable } from '../../base/tunable.ts';
-import type { Timer } from '../../ports/clock.ts';
+import { sleep, type Timer } from '../../ports/clock.ts';
 import type { Peer } from '../bus/peers.ts';
 import { SyncState } from '../readiness/sync-state.ts';
 import { type RepairDeps, RepairStats } from './deps.ts';
@@ -147,7 +147,7 @@ export class AntiEntropy {
         const why = (error as Error).message;
         if (why !== this.refetchFailure) log.warn({ why }, 'this node cannot fetch its partitions again yet');
         this.refetchFailure = why;
-        return new Promise((resolve) => timers.after(REFETCH_MS, resolve));
+        return sleep(timers, REFETCH_MS);
       }
       await store.syncJournal().catch(() => {});
       for (const [p, ids] of list) if (membership.regained.get(p) === ids) membership.regained.delete(p);
@@ -266,7 +266,7 @@ export class AntiEntropy {
     let differ = await compare(shared);
     if (differ.size === 0) return;
     // Writes in flight make roots differ briefly, so compare again after a pause before repairing.
-    await new Promise<void>((resolve) => this.deps.timers.after(50, resolve));
+    await sleep(this.deps.timers, 50);
     const again = shared.filter((p) => differ.has(p));
     differ = await compare(again);
     const queue = [...differ];

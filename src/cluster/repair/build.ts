@@ -70,6 +70,6 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     hasWork,
   });
   messages.on(EXCHANGE, (peer, r) => repair.exchanges.onExchange(peer, r));
-  messages.on(CONFIRM, (peer, r) => repair.transfers.onConfirm(peer, r));
+  messages.on(CONFIRM, (peer, message) => repair.transfers.onConfirm(peer, message));
   return { hints, trees, repair };
 }

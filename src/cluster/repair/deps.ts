@@ -1,7 +1,6 @@
 /**
  * The dependencies and the statistics that anti-entropy, partition transfer, handoff and tombstone collection share.
  */
-import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import type { BasicPorts } from '../../ports/clock.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
@@ -74,11 +73,3 @@ export class RepairStats {
 export const CALL_MS = 5000;
 /** The minimum age of a tombstone before it is collected, in ms. */
 export const REAP_AGE_MS = 20_000;
-
-export function writePartitions(w: ByteWriter, partitions: readonly number[]): void {
-  writeList(w, partitions, (p) => w.varint(p));
-}
-
-export function readPartitions(r: ByteReader): number[] {
-  return readList(r, () => r.varint());
-}

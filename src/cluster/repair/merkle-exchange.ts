@@ -16,9 +16,9 @@ import { Exchange, type ExchangeEffect } from '../../merkle/diff.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { EXCHANGE } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
-import { ASK_ROOTS } from '../bus/rpc.ts';
+import { ASK_ROOTS } from '../bus/rpc-types.ts';
 import { bytesOf, type Delta } from '../replication/delta.ts';
-import { CALL_MS, type RepairDeps, type RepairStats, readPartitions, writePartitions } from './deps.ts';
+import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
 
 export interface ExchangeDeps
   extends Pick<RepairDeps, 'store' | 'trees' | 'clock' | 'rpc' | 'stateTransfer' | 'fetcher'> {
@@ -93,7 +93,7 @@ export class MerkleExchange {
     this.limits = limits;
     this.deps = deps;
     this.stats = stats;
-    deps.rpc.on(ASK_ROOTS, (peer, r, w) => this.onAskRoots(peer, r, w));
+    deps.rpc.onByHand(ASK_ROOTS, (peer, r, w) => this.onAskRoots(peer, r, w));
   }
 
   get isBusy(): boolean {
@@ -106,7 +106,7 @@ export class MerkleExchange {
   async compareRoots(peer: Peer, list: readonly number[]): Promise<Set<number>> {
     if (list.length === 0) return new Set();
     await this.deps.trees.refreshAll();
-    const r = await this.deps.rpc.call(
+    const differ = await this.deps.rpc.call(
       peer,
       ASK_ROOTS,
       (w) => {
@@ -119,7 +119,7 @@ export class MerkleExchange {
       },
       this.limits.callMs,
     );
-    return new Set(readPartitions(r));
+    return new Set(differ);
   }
 
   private mayShow(p: number): boolean {
@@ -135,7 +135,7 @@ export class MerkleExchange {
       if (!this.mayShow(p) || this.deps.trees.tree(p).root() !== root) differ.push(p);
     }
     if (this.deps.showsOnlyStored) await this.deps.store.journal.flush();
-    writePartitions(w, differ);
+    ASK_ROOTS.answer.write(w, differ);
     this.stats.bytes += w.pos;
   }
 

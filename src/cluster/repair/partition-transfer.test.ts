@@ -143,7 +143,7 @@ longTest('a node leaves: its keys are sent once to their new replicas', async ()
     const [leaver, other] = s.cluster.machines;
     const held = s.held(leaver);
     const before = s.busBytes();
-    parts(leaver).membership.leave();
+    parts(leaver).membership.requests.leave();
     const { membership } = parts(other);
     while (!membership.isLeaving(leaver.server!.nodeId)) await s.cluster.time.sleep(100);
     assert.ok(membership.planner.plan() !== null && membership.planner.commit([]) !== null);

@@ -11,20 +11,19 @@
  */
 
 import { CATCHING_UP, type Task } from '../../background/task.ts';
-import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Output } from '../../base/codec.ts';
 import { type Tunable, tunable } from '../../base/tunable.ts';
 import { compareLayouts, type LayoutName } from '../../ring/layout.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import { CONFIRM } from '../bus/messages.ts';
+import { CONFIRM, sendMessage } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
-import { ASK_TRANSFER } from '../bus/rpc.ts';
+import { ASK_TRANSFER } from '../bus/rpc-types.ts';
 import { fewestWithAll } from '../membership/ring-state.ts';
 import type { SyncState } from '../readiness/sync-state.ts';
-import type { RepairStats } from './deps.ts';
-import { type RepairDeps, readPartitions, writePartitions } from './deps.ts';
+import type { RepairDeps, RepairStats } from './deps.ts';
 import type { MerkleExchange } from './merkle-exchange.ts';
-import { writeLayoutName } from './stray-census.ts';
 
 /** The part of `AntiEntropy` that a transfer uses. */
 interface RepairView {
@@ -76,7 +75,7 @@ export class PartitionTransfer {
     this.repair = repair;
     this.task = deps.store.scheduler.tasks.transfers;
     this.task.backlog = () => CATCHING_UP;
-    deps.rpc.on(ASK_TRANSFER, (peer, r, w) => this.onAskTransfer(peer, r, w));
+    deps.rpc.on(ASK_TRANSFER, (peer, r) => this.onAskTransfer(peer, r));
   }
 
   /** Runs one round for all incoming partitions: compares their roots, then confirms or fetches each of them. */
@@ -247,10 +246,8 @@ export class PartitionTransfer {
   }
 
   private confirm(list: number[]): void {
-    const w = new ByteWriter(64);
-    writeLayoutName(w, this.deps);
-    writePartitions(w, list);
-    for (const peer of this.deps.peers.byId.values()) peer.link?.send(CONFIRM, w.buf, 0, w.pos);
+    const message = { layout: this.deps.ring.name, partitions: list };
+    for (const peer of this.deps.peers.byId.values()) sendMessage(peer.link, CONFIRM, message);
     this.recordConfirmations(list, this.deps.peers.self);
   }
 
@@ -264,9 +261,8 @@ export class PartitionTransfer {
     if (settled) this.deps.membership.onServingChange();
   }
 
-  onConfirm(peer: Peer, r: ByteReader): void {
-    if (compareLayouts({ version: r.varint(), hash: r.u53() }, this.deps.ring.name) !== 0) return;
-    this.recordConfirmations(readPartitions(r), peer.id);
+  onConfirm(peer: Peer, { layout, partitions }: Output<typeof CONFIRM.payload>): void {
+    if (compareLayouts(layout, this.deps.ring.name) === 0) this.recordConfirmations(partitions, peer.id);
   }
 
   /** Sends this node's confirmations again for partitions that are still moving, in case a peer has missed them. */
@@ -279,7 +275,7 @@ export class PartitionTransfer {
    * Handles a transfer request: sends the keys of all Merkle buckets that differ at the peer, and responds when the
    * peer has accepted all of them.
    */
-  private async onAskTransfer(peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
+  private async onAskTransfer(peer: Peer, r: ByteReader): Promise<number> {
     const p = r.varint();
     await this.deps.trees.refreshAll();
     const tree = this.deps.trees.tree(p);
@@ -309,6 +305,6 @@ export class PartitionTransfer {
       }
       sent += all.length;
     }
-    w.varint(sent);
+    return sent;
   }
 }

@@ -8,10 +8,13 @@
  *
  * If one member is unreachable, all other nodes report on its behalf from their ledgers (`stray-ledger.ts`).
  */
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+
+import type { Output } from '../../base/codec.ts';
+import type { layoutName } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
-import { ASK_STRAYS, CallError } from '../bus/rpc.ts';
-import { CALL_MS, REAP_AGE_MS, type RepairDeps, readPartitions, writePartitions } from './deps.ts';
+import { CallError } from '../bus/rpc.ts';
+import { ASK_STRAYS } from '../bus/rpc-types.ts';
+import { CALL_MS, REAP_AGE_MS, type RepairDeps } from './deps.ts';
 import { StrayLedger } from './stray-ledger.ts';
 
 /** One node's response to a census of stray keys. */
@@ -29,17 +32,15 @@ export class StrayCensus {
   constructor(deps: RepairDeps) {
     this.deps = deps;
     this.ledger = new StrayLedger(deps, async (peer) => (await this.ask(peer, [], '')).own);
-    deps.rpc.on(ASK_STRAYS, async (_, r, w) => {
-      readLayoutName(r, deps);
-      const [absent, named] = [r.str(), readPartitions(r)];
+    deps.rpc.on(ASK_STRAYS, async (_, { layout, absent, partitions: named }) => {
+      expectSameLayout(layout, deps);
       const report = await this.report(
         named.length > 0 ? named : [...deps.store.keys.databases[0].shards.keys()],
         absent,
       );
       if (named.length > 0) deps.outdatedFiles().raiseStamp(REAP_AGE_MS);
       await deps.outdatedFiles().saveNow();
-      writePartitions(w, report.own);
-      writePartitions(w, report.absent);
+      return report;
     });
   }
 
@@ -72,14 +73,8 @@ export class StrayCensus {
    * Requests a peer's report on its stray keys.
    * @param partitions The partitions to report on. An empty list means all partitions.
    */
-  private async ask(peer: Peer, partitions: readonly number[], absent: string): Promise<Report> {
-    const fill = (w: ByteWriter) => {
-      writeLayoutName(w, this.deps);
-      w.str(absent);
-      writePartitions(w, partitions);
-    };
-    const r = await this.deps.rpc.call(peer, ASK_STRAYS, fill, CALL_MS);
-    return { own: readPartitions(r), absent: readPartitions(r) };
+  private ask(peer: Peer, partitions: readonly number[], absent: string): Promise<Report> {
+    return this.deps.rpc.call(peer, ASK_STRAYS, { layout: this.deps.ring.name, absent, partitions }, CALL_MS);
   }
 
   /**
@@ -107,13 +102,7 @@ export class StrayCensus {
   }
 }
 
-export function writeLayoutName(w: ByteWriter, { ring }: RepairDeps): void {
-  w.varint(ring.name.version);
-  w.u53(ring.name.hash);
-}
-
-/** Reads the layout's version and hash from a request, and throws if the sender uses another layout than this node. */
-export function readLayoutName(r: ByteReader, { ring }: RepairDeps): void {
-  if (r.varint() !== ring.name.version || r.u53() !== ring.name.hash)
-    throw new Error('the two nodes use different layouts');
+/** Throws if the sender of a request uses another layout than this node. */
+export function expectSameLayout({ version, hash }: Output<typeof layoutName>, { ring }: RepairDeps): void {
+  if (version !== ring.name.version || hash !== ring.name.hash) throw new Error('the two nodes use different layouts');
 }

@@ -24,7 +24,7 @@ import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { IN_TREE, STALE, type StoredKey } from '../../store/memory/stored-key.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import type { Peer } from '../bus/peers.ts';
-import { ASK_KEYS_HELD, ASK_PARTS_HELD } from '../bus/rpc.ts';
+import { ASK_KEYS_HELD, ASK_PARTS_HELD } from '../bus/rpc-types.ts';
 import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
 import { checksumOf } from './merkle-trees.ts';
 
@@ -86,8 +86,8 @@ export class StrayHandoff {
     this.task = deps.store.scheduler.tasks.handoff;
     this.task.backlog = () => this.backlog;
     this.stats = stats;
-    deps.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));
-    deps.rpc.on(ASK_KEYS_HELD, (_, r, w) => this.onAskKeys(r, w));
+    deps.rpc.onByHand(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));
+    deps.rpc.onByHand(ASK_KEYS_HELD, (_, r, w) => this.onAskKeys(r, w));
   }
 
   private get backlog(): number {

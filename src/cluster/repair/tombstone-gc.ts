@@ -16,19 +16,19 @@
 
 import type { Task } from '../../background/task.ts';
 import { assert } from '../../base/assert.ts';
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Codec, Output } from '../../base/codec.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
 import { withHeads } from '../../store/disk/batch-loads.ts';
 import type { Store } from '../../store/store.ts';
 import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
-import { ASK_TOMBSTONES, DROP_TOMBSTONES } from '../bus/rpc.ts';
+import { ASK_TOMBSTONES, DROP_TOMBSTONES, type RpcType } from '../bus/rpc-types.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
 import type { SyncState } from '../readiness/sync-state.ts';
 import type { RepairStats } from './deps.ts';
 import { CALL_MS, REAP_AGE_MS, type RepairDeps } from './deps.ts';
-import { readLayoutName, StrayCensus, writeLayoutName } from './stray-census.ts';
+import { expectSameLayout, StrayCensus } from './stray-census.ts';
 
 /** The part of `AntiEntropy` that the collection of tombstones uses. */
 interface RepairView {
@@ -79,6 +79,8 @@ interface Candidates extends PartitionList {
   readonly listHash: number;
 }
 
+type Question = typeof ASK_TOMBSTONES.question;
+
 export class TombstoneGc {
   readonly census: StrayCensus;
   private cursor = 0;
@@ -96,11 +98,8 @@ export class TombstoneGc {
     this.repair = repair;
     this.census = new StrayCensus(deps);
     this.tombstones = new Tombstones(deps.store);
-    deps.rpc.on(ASK_TOMBSTONES, async (_, r, w) => {
-      const { p, list } = this.readQuestion(r);
-      for (const isFree of await this.vouchFor(p, list)) w.u8(isFree ? 1 : 0);
-    });
-    deps.rpc.on(DROP_TOMBSTONES, (_, r) => this.drop(this.readQuestion(r).list));
+    deps.rpc.on(ASK_TOMBSTONES, (_, question) => this.vouchFor(question.p, this.tombstonesOf(question)));
+    deps.rpc.on(DROP_TOMBSTONES, (_, question) => this.drop(this.tombstonesOf(question)));
   }
 
   /** Collects the tombstones of the next `parts` slices of the partitions. */
@@ -222,7 +221,7 @@ export class TombstoneGc {
 
   /** Returns, for each tombstone, true if all nodes in `ids` confirm that they could not resurrect its key. */
   private async askAll(ids: readonly string[], p: number, list: readonly Tombstone[]): Promise<boolean[]> {
-    const ask = (id: string) => this.ask(id, ASK_TOMBSTONES, p, list).then((r) => list.map(() => r.u8() === 1));
+    const ask = (id: string) => this.ask(id, ASK_TOMBSTONES, p, list);
     const { self } = this.deps.peers;
     // This node's demand then reaches the others before the question, and they save it before they respond.
     const own = ids.includes(self) ? await this.vouchFor(p, list) : null;
@@ -240,8 +239,9 @@ export class TombstoneGc {
     await Promise.allSettled([this.drop(list), ...told]);
   }
 
-  private ask(id: string, what: number, p: number, list: readonly Tombstone[]): Promise<ByteReader> {
-    return this.deps.rpc.call(this.deps.peers.get(id), what, (w) => this.writeQuestion(w, p, list), CALL_MS);
+  private ask<A extends Codec>(id: string, type: RpcType<Question, A>, p: number, tombstones: readonly Tombstone[]) {
+    const { rpc, peers, ring } = this.deps;
+    return rpc.call(peers.get(id), type, { p, layout: ring.name, tombstones }, CALL_MS);
   }
 
   /** Returns, for each tombstone, true if nothing on this node could resurrect its key, even after a crash. */
@@ -275,31 +275,15 @@ export class TombstoneGc {
     for (const x of list) if (this.tombstones.drop(x)) this.repair.stats.reaped++;
   }
 
-  private writeQuestion(w: ByteWriter, p: number, list: readonly Tombstone[]): void {
-    w.varint(p);
-    writeLayoutName(w, this.deps);
-    writeTombstones(w, list);
-  }
-
-  /** Decodes a request with a partition and its tombstones. Throws if the sender uses another layout. */
-  private readQuestion(r: ByteReader): { p: number; list: Tombstone[] } {
-    const p = r.varint();
-    readLayoutName(r, this.deps);
+  /** Returns the tombstones of a request. Throws if the sender uses another layout. */
+  private tombstonesOf({ p, layout, tombstones }: Output<Question>): Tombstone[] {
+    expectSameLayout(layout, this.deps);
     if (p >= this.deps.store.keys.partitions) throw new Error('there is no such partition');
-    return { p, list: readTombstones(r, this.deps.store) };
+    return placeTombstones(tombstones, this.deps.store);
   }
 }
 
-export function writeTombstones(w: ByteWriter, list: readonly Tombstone[]): void {
-  for (const { db, key, hash } of list) {
-    w.u8(db.index);
-    w.str(key);
-    w.u53(hash);
-  }
-}
-
-export function readTombstones(r: ByteReader, store: Store): Tombstone[] {
-  const list: Tombstone[] = [];
-  while (!r.done) list.push({ ...store.placeOf(store.keys.databases[r.u8()], r.str()), hash: r.u53() });
-  return list;
+/** Finds the places of the tombstones that a peer has named. */
+export function placeTombstones(named: Output<Question>['tombstones'], store: Store): Tombstone[] {
+  return named.map(({ db, key, hash }) => ({ ...store.placeOf(store.keys.databases[db], key), hash }));
 }

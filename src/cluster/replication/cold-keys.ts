@@ -10,14 +10,16 @@
  * their memory for a failover.
  */
 
-import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { TruncatedError } from '../../base/bytes.ts';
+import type { Output } from '../../base/codec.ts';
 import { maxOf, pushAt } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer } from '../bus/peers.ts';
-import { ASK_LOAD, type Rpc } from '../bus/rpc.ts';
+import type { Rpc } from '../bus/rpc.ts';
+import { ASK_LOAD } from '../bus/rpc-types.ts';
 import type { Routes } from './routes.ts';
 
 /** The time after which a local load counts as slow and the replicas are asked to load too, in ms. */
@@ -50,7 +52,7 @@ export class ColdKeys {
 
   constructor(deps: Deps) {
     this.deps = deps;
-    deps.rpc.on(ASK_LOAD, (_, r) => this.onLoad(r));
+    deps.rpc.on(ASK_LOAD, (_, keys) => this.onLoad(keys));
   }
 
   /** Loads the keys on this node. If that is slow, also loads them on the replicas that the write or read will use. */
@@ -98,7 +100,7 @@ export class ColdKeys {
     for (const [peer, list] of byPeer)
       asked.set(
         peer,
-        rpc.call(peer, ASK_LOAD, (w) => writePlaces(w, list), ANSWER_MS).catch(() => {}),
+        rpc.call(peer, ASK_LOAD, list.map(toLoad), ANSWER_MS).catch(() => {}),
       );
     if (asked.size > 0) this.deps.wake();
     return asked;
@@ -119,21 +121,21 @@ export class ColdKeys {
   private async sendSample(): Promise<void> {
     const { store, routes, rpc } = this.deps;
     const { targets } = routes.of(store.keys.partitionOf(this.sampled[0].slot)).write;
-    const fill = (w: ByteWriter) => writePlaces(w, this.sampled);
+    const keys = this.sampled.map(toLoad);
     this.sampledBytes = Number.POSITIVE_INFINITY;
-    await Promise.allSettled(targets.map((peer) => rpc.call(peer, ASK_LOAD, fill, ANSWER_MS)));
+    await Promise.allSettled(targets.map((peer) => rpc.call(peer, ASK_LOAD, keys, ANSWER_MS)));
     [this.sampled, this.sampledBytes] = [[], 0];
   }
 
   /** Loads the keys that are cold, and counts a use of the others. */
-  private async onLoad(r: ByteReader): Promise<void> {
+  private async onLoad(keys: Output<typeof ASK_LOAD.question>): Promise<void> {
     const { store } = this.deps;
     const cold: KeyPlace[] = [];
-    while (!r.done) {
-      const db = store.keys.databases[r.u8()];
+    for (const { db: index, key, isWhole } of keys) {
+      const db = store.keys.databases[index];
       if (db === undefined) throw new TruncatedError();
-      const place = store.placeOf(db, r.str());
-      if (r.u8() === 0) place.leaves = NO_LEAVES;
+      const place = store.placeOf(db, key);
+      if (!isWhole) place.leaves = NO_LEAVES;
       const name = Buffer.from(place.key, 'latin1');
       if (!store.keys.isAtHand(place)) cold.push(place);
       else store.keys.contextHashOf(db, name, 0, name.length, place.slot, true);
@@ -142,10 +144,6 @@ export class ColdKeys {
   }
 }
 
-function writePlaces(w: ByteWriter, places: readonly KeyPlace[]): void {
-  for (const { db, key, leaves } of places) {
-    w.u8(db.index);
-    w.str(key);
-    w.u8(leaves === undefined ? 1 : 0);
-  }
+function toLoad({ db, key, leaves }: KeyPlace) {
+  return { db, key, isWhole: leaves === undefined };
 }

@@ -1,6 +1,7 @@
 /**
  * Brings a replica of a large collection up to date in *parts*, so that neither node holds the whole collection in
- * memory. The result is that of a join with the sender's state at the context `all`. It takes two steps:
+ * memory. `all` is the causal context that the sender's copy has when the transfer begins. The transfer has the same
+ * result as a merge with the sender's state of that moment, and takes two steps:
  *
  * 1. *Lists* name the sender's entries, range by range. The receiver removes those of its own entries that `all`
  *    includes and the list lacks. It does so by a write of its own, since the events that had removed them are not

@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { decodeHolding, encodeHolding, type Holding } from '../../cluster/admin-rpc.ts';
+import type { Holding } from '../../cluster/admin-rpc.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
+import { ASK_HOLDING } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
 import { SLOTS } from '../../ring/slots.ts';
@@ -114,6 +115,6 @@ test('what a node holds of a key comes through the bus as it is', () => {
     hintedFor: ['x', 'y'],
   };
   const w = new ByteWriter(16);
-  encodeHolding(w, holding);
-  assert.deepEqual(decodeHolding(new ByteReader(w.toBuffer())), holding);
+  ASK_HOLDING.answer.write(w, holding);
+  assert.deepEqual(ASK_HOLDING.answer.read(new ByteReader(w.toBuffer())), holding);
 });

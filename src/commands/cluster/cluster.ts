@@ -311,7 +311,7 @@ function meet(c: CommandContext): void {
   const isAddress = /^(\d{1,3}\.){3}\d{1,3}$/.test(host) || /^[\da-fA-F:.]*:[\da-fA-F:.]*$/.test(host);
   if (!isAddress || port <= 0 || port > HIGHEST_PORT || bus <= 0 || bus > HIGHEST_PORT)
     throw new ReplyError(`ERR Invalid node address specified: ${host}:${argv.str(3)}`);
-  cluster.membership.meet(formatAddress(host, bus));
+  cluster.membership.requests.meet(formatAddress(host, bus));
   c.out.ok();
 }
 
@@ -325,7 +325,7 @@ function forget(c: CommandContext): void {
     );
   }
   const { membership, peers } = cluster;
-  if (!membership.holdsKeys(id)) membership.forget(id);
+  if (!membership.holdsKeys(id)) membership.requests.forget(id);
   else if (peers.isHealthy(id)) throw new ReplyError(`ERR ${id} is still handing over its keys`);
   // Its copies could bring deleted keys back, once the cluster no longer waits for it.
   else membership.expel(id, whoIs(c.client));

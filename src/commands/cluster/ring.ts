@@ -253,9 +253,9 @@ function plan(c: CommandContext): void {
 
 /** Returns the warning for a plan that removes nodes without a majority, or null for any other plan. */
 function removalWarning({ membership }: Cluster, without: readonly string[]): string | null {
-  const missed = membership.missedByMinority().map((id) => id.slice(0, 8));
+  const missed = membership.requests.missedByMinority().map((id) => id.slice(0, 8));
   if (without.length === 0 || missed.length === 0) return null;
-  const advice = membership.lacksMajority(without)
+  const advice = membership.requests.lacksMajority(without)
     ? "The commit is refused, unless one 'gramme plan --remove' names all of them"
     : 'Commit only if they are lost for good, because the commit expels them';
   return `This node reaches no majority, and the members that it cannot reach may still be alive: ${missed.join(', ')}. ${advice}.`;
@@ -291,7 +291,7 @@ function commit(c: CommandContext): void {
   const cluster = peersOf(c);
   const without = removals.get(cluster) ?? [];
   if (without.length > 0 || cluster.membership.planner.plansRemoval) cluster.status.mustBeMember();
-  if (cluster.membership.lacksMajority(without)) throw NO_MAJORITY;
+  if (cluster.membership.requests.lacksMajority(without)) throw NO_MAJORITY;
   const version = cluster.membership.planner.commit(without, whoIs(c.client));
   if (version === null) throw NOTHING_PLANNED;
   removals.delete(cluster);
@@ -303,7 +303,7 @@ function leave(c: CommandContext): void {
   if (argv.argc > 3) throw SYNTAX_ERROR;
   const cluster = peersOf(c);
   if (argv.argc === 2 || argv.lower(2) === cluster.self) {
-    cluster.membership.leave();
+    cluster.membership.requests.leave();
     c.out.ok();
     return;
   }

@@ -13,6 +13,7 @@
 import { type Client, REPLY_ON } from '../../connection/client.ts';
 import { traitsOf } from '../../connection/client-libraries.ts';
 import { HOLD, STOPPED } from '../../connection/connection-state.ts';
+import { sleep } from '../../ports/clock.ts';
 import { NOBODY } from '../../ports/transport.ts';
 import type { Server } from '../../services/context.ts';
 import type { Output } from '../execution/output.ts';
@@ -92,7 +93,7 @@ export class Drain {
     const release = this.connections.input.holdNewInput();
     const held = [...this.server.clients.values()].filter((client) => !client.isSentinel);
     await this.settle(held, HOLD.rest);
-    await this.sleep(READ_MS);
+    await sleep(this.server.timers, READ_MS);
     return release;
   }
 
@@ -116,8 +117,8 @@ export class Drain {
       true,
     );
     if (last.length > 0) {
-      await Promise.all([Promise.race([first, this.sleep(SETTLE_MS)]), this.settle(last, HOLD.end)]);
-      await this.sleep(READ_MS);
+      await Promise.all([Promise.race([first, sleep(this.server.timers, SETTLE_MS)]), this.settle(last, HOLD.end)]);
+      await sleep(this.server.timers, READ_MS);
       await this.closeEach(last, closing, false);
     }
     await first;
@@ -162,7 +163,7 @@ export class Drain {
       open = open.filter((client) => !client.isClosed);
     };
     this.checks.add(check);
-    for (check(); open.length > 0 && clock.monotonic() < until; check()) await this.sleep(POLL_MS);
+    for (check(); open.length > 0 && clock.monotonic() < until; check()) await sleep(this.server.timers, POLL_MS);
     this.checks.delete(check);
     for (const client of open) this.connections.end(client, 'overdue');
   }
@@ -173,7 +174,7 @@ export class Drain {
     const began = clock.monotonic();
     for (let ms = 0; ms < SETTLE_MS; ms = clock.monotonic() - began) {
       if (this.notAtRest(clients, reason, ms >= PIPELINE_MS).length === 0) return;
-      await this.sleep(POLL_MS);
+      await sleep(this.server.timers, POLL_MS);
     }
   }
 
@@ -221,9 +222,5 @@ export class Drain {
       connection.handler = { ...NOBODY, onEnd: end, onClose: end };
       connection.halfClose();
     });
-  }
-
-  private sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => this.server.timers.after(ms, resolve));
   }
 }

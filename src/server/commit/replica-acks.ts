@@ -28,7 +28,7 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { QuorumBatch, Refusal, ReplicaSet } from '../../cluster/quorum/quorum-batch.ts';
 import { isTaken, quorumVerdict } from '../../cluster/quorum/write-quorum.ts';
-import type { QuorumBatchOwner } from '../../cluster/replication/replicator.ts';
+import type { QuorumBatchOwner } from '../../cluster/replication/batch-queue.ts';
 import { headOf } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';

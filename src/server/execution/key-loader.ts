@@ -14,6 +14,7 @@ import { leavesNamedBy, usesLeaves } from '../../commands/collections/by-leaves.
 import type { Command } from '../../commands/core/table.ts';
 import { BODY } from '../../commands/scripting/transactions.ts';
 import type { Misses, WaitingCommand } from '../../connection/waiting-command.ts';
+import { sleep } from '../../ports/clock.ts';
 import { Argv } from '../../resp/argv.ts';
 import { RequestParser } from '../../resp/parser.ts';
 import { wouldExceed } from '../../store/disk/batch-loads.ts';
@@ -125,7 +126,7 @@ export class KeyLoader {
       const { move } = this.runner.server.listChanges;
       if (move !== null && places.some(({ key }) => keys.lock.has(key))) {
         const ms = Math.ceil(Math.max(0, waitMsFor(move, this.runner)));
-        await Promise.race([keys.lock.whenReleased(), new Promise<void>((resolve) => timers.after(ms, resolve))]);
+        await Promise.race([keys.lock.whenReleased(), sleep(timers, ms)]);
         if (keys.lock.move !== null) throw KEYS_MOVING;
       }
       await keyCache.loadForUse(places, command.write, most);

@@ -8,8 +8,7 @@
  * This file has both ends of the two messages: AWAIT registers a waiter, and WAKE_WAITER wakes its client.
  */
 
-import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { AWAIT, WAKE_WAITER } from '../../cluster/bus/messages.ts';
+import { AWAIT, sendMessage, WAKE_WAITER } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
@@ -101,8 +100,10 @@ export class Waiters {
     this.runner = runner;
     this.cluster = cluster;
     this.commands = commands;
-    cluster?.messages.on(AWAIT, (peer, r) => this.onAwait(peer, r));
-    cluster?.messages.on(WAKE_WAITER, (_, r) => commands.wake(r.u53()));
+    cluster?.messages.on(AWAIT, (peer, { id, type, action, db, key }) =>
+      this.registerWaiter(peer, id, type, action, db, key),
+    );
+    cluster?.messages.on(WAKE_WAITER, (_, id) => commands.wake(id));
   }
 
   get isEmpty(): boolean {
@@ -137,26 +138,8 @@ export class Waiters {
   }
 
   private notify(peer: Peer | null, id: number, type: number, { db, key }: KeyPlace, action: number): void {
-    if (peer === null) {
-      this.registerWaiter(null, id, type, action, db.index, key);
-      return;
-    }
-    const w = new ByteWriter(key.length + 16);
-    w.u53(id);
-    w.u8(action);
-    w.u8(type);
-    w.u8(db.index);
-    w.str(key);
-    if (peer.link?.send(AWAIT, w.buf, 0, w.pos)) this.runner.output.wake();
-  }
-
-  /** Handles an AWAIT message, with which a peer registers, renews or removes a waiter. */
-  private onAwait(peer: Peer, r: ByteReader): void {
-    const id = r.u53();
-    const action = r.u8();
-    const type = r.u8();
-    const db = r.u8();
-    this.registerWaiter(peer, id, type, action, db, r.str());
+    if (peer === null) this.registerWaiter(null, id, type, action, db.index, key);
+    else if (sendMessage(peer.link, AWAIT, { id, action, type, db, key })) this.runner.output.wake();
   }
 
   private registerWaiter(peer: Peer | null, id: number, type: number, action: number, db: number, key: string): void {
@@ -314,11 +297,7 @@ export class Waiters {
     waiter.versionToken = versionToken;
     waiter.wokenAt = this.now();
     if (waiter.peer === null) this.commands.wake(waiter.id);
-    else {
-      const w = new ByteWriter(16);
-      w.u53(waiter.id);
-      if (waiter.peer.link?.send(WAKE_WAITER, w.buf, 0, w.pos)) this.runner.output.wake();
-    }
+    else if (sendMessage(waiter.peer.link, WAKE_WAITER, waiter.id)) this.runner.output.wake();
   }
 
   /** Drops the waiters of peers that are unhealthy or have stopped renewing. */

@@ -15,6 +15,7 @@ import { EVICT_OVERSHOOT } from '../../base/limits.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Client } from '../../connection/client.ts';
 import type { WaitingCommand } from '../../connection/waiting-command.ts';
+import { until } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isRerun } from './internal-client.ts';
@@ -87,7 +88,8 @@ export class WriteRoom {
     const bytes = keyCache.bytesOf(places);
     const isShort = () => accounts.bytes + accounts.reservedBytes > keyCache.limit * EVICT_OVERSHOOT;
     const run = async () => {
-      if (bytes > accounts.hugeBytes) await this.pollWhile(isShort, UNLOAD_MS);
+      if (bytes > accounts.hugeBytes)
+        await until(this.runner.timers, () => !isShort(), { everyMs: POLL_MS, limitMs: UNLOAD_MS });
       this.runner.retry(ticket);
       if (ticket.command.state !== 'ended') await this.whenEnded(ticket.command);
     };
@@ -104,10 +106,5 @@ export class WriteRoom {
         resolve();
       };
     });
-  }
-
-  private async pollWhile(isSo: () => boolean, ms: number): Promise<void> {
-    for (let waited = 0; waited < ms && isSo(); waited += POLL_MS)
-      await new Promise<void>((resolve) => this.runner.timers.after(POLL_MS, resolve));
   }
 }

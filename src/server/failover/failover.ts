@@ -4,6 +4,7 @@
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Client } from '../../connection/client.ts';
+import { until } from '../../ports/clock.ts';
 import type { Server } from '../../services/context.ts';
 import { PreferredNode } from '../../services/failover/preferred-node.ts';
 import type { Referral } from '../../services/failover/referral.ts';
@@ -73,9 +74,9 @@ export class Failover {
     await resigned;
     if (!sendsAway) return false;
     await cluster.sleep(SERVE_MS);
-    const until = server.clock.monotonic() + EXTRA_SERVE_MS;
-    while (server.clock.monotonic() < until && [...server.clients.values()].some(isAboutToMove))
-      await cluster.sleep(POLL_MS);
+    const end = server.clock.monotonic() + EXTRA_SERVE_MS;
+    const haveMoved = () => ![...server.clients.values()].some(isAboutToMove);
+    await until(server.timers, haveMoved, { everyMs: POLL_MS, givesUp: () => server.clock.monotonic() >= end });
     return true;
   }
 

@@ -13,9 +13,11 @@
  *   choose the same successor;
  * - by the last living node, with an epoch that loses against the choice of any majority.
  */
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+
+import type { Output } from '../../base/codec.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { type CallError, TELL_MASTER } from '../../cluster/bus/rpc.ts';
+import type { CallError } from '../../cluster/bus/rpc.ts';
+import { TELL_MASTER } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Election, Server } from '../../services/context.ts';
 import { leadOf } from '../../services/failover/preferred-node.ts';
@@ -38,6 +40,8 @@ interface Choice {
 }
 
 const NO_CHOICE: Choice = { epoch: 0, master: '' };
+
+type SentinelState = Output<typeof TELL_MASTER.question>;
 
 export class MasterElection implements Election {
   /** What each peer with a Sentinel port has last said of itself. */
@@ -62,9 +66,9 @@ export class MasterElection implements Election {
     this.server = server;
     this.cluster = cluster;
     this.switchMaster = switchMaster;
-    cluster.rpc.on(TELL_MASTER, (peer, r, w) => {
-      this.hear(peer, r);
-      this.write(w);
+    cluster.rpc.on(TELL_MASTER, (peer, theirs) => {
+      this.hear(peer, theirs);
+      return this.ownState();
     });
     cluster.events.peerBack.add((peer) => void this.tell(peer));
     cluster.events.reminderDue.add((peer) => void this.tell(peer));
@@ -185,7 +189,7 @@ export class MasterElection implements Election {
 
   private async tell(peer: Peer): Promise<boolean> {
     try {
-      this.hear(peer, await this.cluster.rpc.call(peer, TELL_MASTER, (w) => this.write(w), TELL_MS));
+      this.hear(peer, await this.cluster.rpc.call(peer, TELL_MASTER, this.ownState(), TELL_MS));
       return true;
     } catch (error) {
       // A peer without a Sentinel port does not know the request.
@@ -194,20 +198,18 @@ export class MasterElection implements Election {
     }
   }
 
-  private write(w: ByteWriter): void {
+  private ownState(): SentinelState {
     const { config } = this.server;
     this.forgetOtherCluster();
-    w.varint(config.num('sentinel-announce-port') || config.num('sentinel-port'));
-    w.u8(Number(this.checkedAt > 0 && this.unfitSince === null));
-    w.varint(this.choice.epoch);
-    w.str(this.choice.master);
+    const port = config.num('sentinel-announce-port') || config.num('sentinel-port');
+    return { port, isFit: this.checkedAt > 0 && this.unfitSince === null, choice: this.choice };
   }
 
-  private hear(peer: Peer, r: ByteReader): void {
+  private hear(peer: Peer, { port, isFit, choice: theirs }: SentinelState): void {
     const since = this.sentinels.get(peer.id)?.unfitSince ?? this.server.clock.monotonic();
-    this.sentinels.set(peer.id, { port: r.varint(), unfitSince: r.u8() === 1 ? null : since });
+    this.sentinels.set(peer.id, { port, unfitSince: isFit ? null : since });
     this.forgetOtherCluster();
-    const [theirs, own] = [{ epoch: r.varint(), master: r.str() }, this.choice];
+    const own = this.choice;
     const wins = theirs.epoch > own.epoch || (theirs.epoch === own.epoch && theirs.master < own.master);
     // A master that leaves may name its successor after it has ceased to be a member.
     if (!wins || !(this.cluster.ring.isMember(peer.id) || peer.id === own.master)) return;

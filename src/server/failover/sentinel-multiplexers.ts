@@ -10,8 +10,8 @@
  */
 
 import { hostAndPort } from '../../base/address.ts';
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { ASK_MULTIPLEXERS } from '../../cluster/bus/rpc.ts';
+import type { Output } from '../../base/codec.ts';
+import { ASK_MULTIPLEXERS } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Client } from '../../connection/client.ts';
 import { CHANNEL } from '../../connection/subscriptions.ts';
@@ -57,7 +57,7 @@ export class SentinelMultiplexers {
     this.server = server;
     this.cluster = cluster;
     this.local = local;
-    cluster.rpc.on(ASK_MULTIPLEXERS, (_peer, r, w) => this.respond(r, w));
+    cluster.rpc.on(ASK_MULTIPLEXERS, (_, multiplexers) => this.respond(multiplexers));
   }
 
   has(id: string): boolean {
@@ -111,32 +111,28 @@ export class SentinelMultiplexers {
   private async askPeers(multiplexers: readonly Multiplexer[], isArrival: boolean): Promise<Uint8Array> {
     const { peers, rpc } = this.cluster;
     const flags = new Uint8Array(multiplexers.length);
-    const write = (w: ByteWriter) => {
-      w.varint(multiplexers.length);
-      for (const { id, host } of multiplexers) {
-        w.str(id);
-        w.str(host);
-        w.u8((this.has(id) ? IN_SENTINEL_MODE : 0) | (isArrival ? ARRIVES_AT_MASTER : 0));
-      }
-    };
-    const read = (r: ByteReader) => {
-      for (let i = 0; i < flags.length; i++) flags[i] |= r.u8();
+    const question = multiplexers.map(({ id, host }) => ({
+      id,
+      host,
+      flags: (this.has(id) ? IN_SENTINEL_MODE : 0) | (isArrival ? ARRIVES_AT_MASTER : 0),
+    }));
+    const add = (theirs: number[]) => {
+      for (let i = 0; i < flags.length; i++) flags[i] |= theirs[i];
     };
     const healthy = [...peers.byId.values()].filter((peer) => peer.isHealthy);
-    await Promise.allSettled(healthy.map((peer) => rpc.call(peer, ASK_MULTIPLEXERS, write, ASK_MS).then(read)));
+    await Promise.allSettled(healthy.map((peer) => rpc.call(peer, ASK_MULTIPLEXERS, question, ASK_MS).then(add)));
     return flags;
   }
 
-  private respond(r: ByteReader, w: ByteWriter): void {
+  private respond(multiplexers: Output<typeof ASK_MULTIPLEXERS.question>): number[] {
     const hosts = this.listeningHosts();
-    for (let n = r.varint(); n > 0; n--) {
-      const [id, host, flags] = [r.str(), r.str(), r.u8()];
+    return multiplexers.map(({ id, host, flags }) => {
       if (flags & IN_SENTINEL_MODE) this.remember(id);
       if (flags & ARRIVES_AT_MASTER) this.onArrival(id);
       const isConnected = [...(this.local.get(id)?.connections ?? [])].some((client) => !client.isClosed);
-      w.u8(
-        (this.has(id) ? IN_SENTINEL_MODE : 0) | (hosts.has(host) ? HOST_LISTENS : 0) | (isConnected ? CONNECTED : 0),
+      return (
+        (this.has(id) ? IN_SENTINEL_MODE : 0) | (hosts.has(host) ? HOST_LISTENS : 0) | (isConnected ? CONNECTED : 0)
       );
-    }
+    });
   }
 }

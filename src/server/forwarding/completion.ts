@@ -11,9 +11,9 @@
  * All that the replicas have is then one history, in which each later write builds on this one. A write is complete when
  * each of its keys is confirmed by a taker.
  */
-import { ByteReader, readList, writeList } from '../../base/bytes.ts';
+import { ByteReader } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
-import { ASK_COMPLETION } from '../../cluster/bus/rpc.ts';
+import { ASK_COMPLETION } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { nameOf } from '../../cluster/leases/lock-table.ts';
 import { type Recorded, TAKEN, USED_KEY } from '../../cluster/replication/reply-cache.ts';
@@ -39,23 +39,14 @@ interface Finding {
 export class Completion {
   private readonly runner: Pick<Runner, 'store' | 'timers'>;
   private readonly cluster: Cluster;
-  private readonly calls: MemberCalls;
+  private readonly calls: MemberCalls<typeof ASK_COMPLETION.question, typeof ASK_COMPLETION.answer>;
 
   constructor(runner: Pick<Runner, 'store' | 'timers'>, cluster: Cluster) {
     this.runner = runner;
     this.cluster = cluster;
-    this.calls = new MemberCalls(cluster, runner.timers, ASK_COMPLETION, async (reader, writer) => {
-      const writes = { lost: reader.str(), tag: reader.u32(), serial: reader.u32() };
-      const findings = await this.confirm(
-        writes,
-        readList(reader, () => reader.u53()),
-      );
-      writeList(writer, findings, ({ id, key, isConfirmed }) => {
-        writer.u53(id);
-        writer.str(key);
-        writer.u8(Number(isConfirmed));
-      });
-    });
+    this.calls = new MemberCalls(cluster, runner.timers, ASK_COMPLETION, ({ writes, ids }) =>
+      this.confirm(writes, ids),
+    );
   }
 
   /**
@@ -76,15 +67,7 @@ export class Completion {
     const { self, peers } = this.cluster;
     if (ids.length === 0) return [];
     if (taker === self) return this.confirm(writes, ids);
-    const reader = await this.calls.call(peers.get(taker), (writer) => {
-      writer.str(writes.lost);
-      writer.u32(writes.tag);
-      writer.u32(writes.serial);
-      writeList(writer, ids, (id) => writer.u53(id));
-    });
-    return reader === null
-      ? []
-      : readList(reader, () => ({ id: reader.u53(), key: reader.str(), isConfirmed: reader.u8() === 1 }));
+    return (await this.calls.call(peers.get(taker), () => ({ writes, ids }))) ?? [];
   }
 
   private confirm({ lost, tag, serial }: Writes, ids: readonly number[]): Promise<Finding[]> {

@@ -9,10 +9,9 @@
  * Invariant: only such a write is sent again, so a forwarded command takes effect at most once.
  */
 import { assert } from '../../base/assert.ts';
-import type { ByteWriter } from '../../base/bytes.ts';
 import { pushAt } from '../../base/lists.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_FENCE } from '../../cluster/bus/rpc.ts';
+import { ASK_FENCE } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { FORGET_MS } from '../../cluster/replication/fences.ts';
 import { provenReply, SPREAD, TAKEN } from '../../cluster/replication/reply-cache.ts';
@@ -40,25 +39,16 @@ export class Fencing {
   readonly completion: Completion;
   private readonly runner: RunnerView;
   private readonly cluster: Cluster;
-  private readonly calls: MemberCalls;
+  private readonly calls: MemberCalls<typeof ASK_FENCE.question, typeof ASK_FENCE.answer>;
 
   constructor(runner: RunnerView, cluster: Cluster) {
     this.runner = runner;
     this.cluster = cluster;
     this.completion = new Completion(runner, cluster);
-    this.calls = new MemberCalls(cluster, runner.timers, ASK_FENCE, async (reader, writer) => {
-      const coordinatorId = reader.str();
-      const tag = reader.u32();
-      const ids: number[] = [];
-      while (!reader.done) ids.push(reader.u53());
-      const { found, completeSince } = await this.fenceHere(coordinatorId, tag, ids);
+    this.calls = new MemberCalls(cluster, runner.timers, ASK_FENCE, async ({ lost, tag, ids }) => {
+      const { found, completeSince } = await this.fenceHere(lost, tag, ids);
       // Report how many ms this node's records reach back. It may have forgotten writes that it accepted earlier.
-      writer.f64(Math.min(runner.clock.monotonic() - completeSince, FORGET_MS));
-      for (const { id, reply } of found) {
-        writer.u53(id);
-        writer.varint(reply.length);
-        writer.bytes(reply);
-      }
+      return { completeForMs: Math.min(runner.clock.monotonic() - completeSince, FORGET_MS), found };
     });
   }
 
@@ -81,11 +71,7 @@ export class Fencing {
       'the commands to fence are in ascending order',
     );
     const { peers, ring, self } = this.cluster;
-    const writeFields = (writer: ByteWriter) => {
-      writer.str(lost.id);
-      writer.u32(tag);
-      for (const id of ids) writer.u53(id);
-    };
+    const question = { lost: lost.id, tag, ids };
     const found: FenceResult = { replies: new Map(), takers: new Map(), completed: new Set(), completeSince: 0 };
     const taken = new Map<string, number[]>();
     const add = (memberId: string, id: number, reply: Buffer) => {
@@ -94,19 +80,19 @@ export class Fencing {
       if (found.takers.get(id) !== self) found.takers.set(id, memberId);
     };
     // Also send the fence to the coordinator itself, so that it does not start or rerun these commands.
-    this.calls.callVia(lost, lost, writeFields).catch(() => {});
+    this.calls.callVia(lost, lost, question).catch(() => {});
     const others = [...ring.owners].filter(
       (id) => id !== self && id !== lost.id && !this.cluster.membership.hasExpelled(id),
     );
     const responses = others.map(async (id) => {
-      const reader = await this.calls.call(peers.get(id), writeFields);
-      if (reader === null) {
+      const answer = await this.calls.call(peers.get(id), () => question);
+      if (answer === null) {
         found.completeSince = Number.POSITIVE_INFINITY;
         return;
       }
-      const since = this.runner.clock.monotonic() - reader.f64();
+      const since = this.runner.clock.monotonic() - answer.completeForMs;
       found.completeSince = Math.max(found.completeSince, since);
-      while (!reader.done) add(id, reader.u53(), Buffer.from(reader.rawStr(reader.varint()), 'latin1'));
+      for (const write of answer.found) add(id, write.id, write.reply);
     });
     const own = await this.fenceHere(lost.id, tag, ids);
     for (const { id, reply } of own.found) add(self, id, reply);

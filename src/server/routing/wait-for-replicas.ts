@@ -19,7 +19,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { pushAll } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
-import { ASK_COPIES } from '../../cluster/bus/rpc.ts';
+import { ASK_COPIES } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { CALL_MS } from '../../cluster/repair/deps.ts';
 import type { Client } from '../../connection/client.ts';
@@ -96,7 +96,7 @@ export class WaitForReplicas {
     this.runner = runner;
     this.cluster = cluster;
     this.startedAt = this.unnamedKeyUsedAt = runner.clock.monotonic();
-    cluster.rpc.on(ASK_COPIES, async (_, r, w) => {
+    cluster.rpc.onByHand(ASK_COPIES, async (_, r, w) => {
       const [form, onDisk] = [r.u8(), r.u8() === 1];
       if (form === COMPARE) return this.onAskComparison(onDisk, r, w);
       const home = r.str();

@@ -31,7 +31,10 @@ import { WithheldErrors } from './withheld-errors.ts';
 export const NOT_OFFERED = new ReplyError(
   'NOSESSION this node has no majority, or the writes of its cluster have no second copy',
 );
-/** The id of the record of a session's end, which is above every mark. */
+/**
+ * The id under which the reply cache records that a session has closed. The ids of a session's other records are the
+ * marks of its commands, and this id is higher than any of them.
+ */
 const LAST_MARK = 2 ** 52;
 const NOTE_RETRY_MS = 100;
 const MAX_SERIAL = 2 ** 32 - 1;

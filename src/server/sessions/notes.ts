@@ -4,7 +4,7 @@
  * the members. So does a write that is about to be committed with one copy, because its other replicas are down. A
  * command with a note and without a recorded reply is in doubt.
  */
-import { TELL_BEGUN } from '../../cluster/bus/rpc.ts';
+import { TELL_BEGUN } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { BEGUN, UNSURE } from '../../cluster/replication/reply-cache.ts';
 import type { Stamp } from '../../connection/stamp.ts';
@@ -16,7 +16,7 @@ export class Notes {
 
   constructor(cluster: Cluster) {
     this.cluster = cluster;
-    cluster.rpc.on(TELL_BEGUN, (_, reader) => this.take(reader.u32(), reader.u32(), reader.u53()));
+    cluster.rpc.on(TELL_BEGUN, (_, { tag, serial, mark }) => this.take(tag, serial, mark));
   }
 
   private take(tag: number, serial: number, mark: number): void {
@@ -29,16 +29,7 @@ export class Notes {
     const { ring, peers, rpc, self } = this.cluster;
     const tell = async (id: string) => {
       if (id === self) return this.take(tag, serial, mark);
-      await rpc.call(
-        peers.get(id),
-        TELL_BEGUN,
-        (writer) => {
-          writer.u32(tag);
-          writer.u32(serial);
-          writer.u53(mark);
-        },
-        TELL_MS,
-      );
+      await rpc.call(peers.get(id), TELL_BEGUN, { tag, serial, mark }, TELL_MS);
     };
     let missing = (ring.members.length >> 1) + 1;
     return new Promise((resolve) => {

@@ -7,7 +7,7 @@
  * counts for a session only if it has forgotten no fence since the last renewal, or since that session was opened.
  */
 import { breaks } from '../../base/planted-bugs.ts';
-import { ASK_RENEWAL } from '../../cluster/bus/rpc.ts';
+import { ASK_RENEWAL } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { MIN_SESSION_FENCE_MS } from '../../cluster/replication/fences.ts';
 import type { Session } from '../../connection/stamp.ts';
@@ -55,11 +55,11 @@ export class Renewal {
     this.cluster = cluster;
     this.placement = placement;
     this.listener = listener;
-    cluster.rpc.on(ASK_RENEWAL, (_, reader, writer) => {
-      writer.u32(placement.owners);
-      writer.f64(runner.clock.monotonic() - cluster.fences.completeSince);
-      for (const serial of cluster.fences.sessionsOf(reader.u32())) writer.u32(serial);
-    });
+    cluster.rpc.on(ASK_RENEWAL, (_, tag) => ({
+      owners: placement.owners,
+      completeForMs: runner.clock.monotonic() - cluster.fences.completeSince,
+      fenced: cluster.fences.sessionsOf(tag),
+    }));
   }
 
   get isCurrent(): boolean {
@@ -122,12 +122,12 @@ export class Renewal {
     };
     for (const id of asked)
       rpc
-        .call(peers.get(id), ASK_RENEWAL, (writer) => writer.u32(listener.tag), ASK_MS)
-        .then((reader) => {
+        .call(peers.get(id), ASK_RENEWAL, listener.tag, ASK_MS)
+        .then(({ owners, completeForMs, fenced }) => {
           // A majority must know every node that this one writes to, or nobody would ask that node for its records.
-          const agrees = reader.u32() === placement.owners;
-          const since = this.runner.clock.monotonic() - reader.f64();
-          while (!reader.done) listener.onFenced(reader.u32());
+          const agrees = owners === placement.owners;
+          const since = this.runner.clock.monotonic() - completeForMs;
+          for (const serial of fenced) listener.onFenced(serial);
           if (agrees) sinces.set(id, since);
         })
         .catch(() => {})

@@ -2,6 +2,7 @@
 import { RetryableError } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { EVERYTHING, markOf } from '../../connection/stamp.ts';
+import { until } from '../../ports/clock.ts';
 import type { Verdict } from '../../services/context.ts';
 import { KEEP_MS } from '../../services/pubsub/kept-messages.ts';
 import type { Runner } from '../execution/runner.ts';
@@ -112,12 +113,9 @@ export class Resolver {
     }, ELECTION_MS);
   }
 
-  private async until(isDone: () => boolean, ms: number): Promise<boolean> {
+  private until(isDone: () => boolean, ms: number): Promise<boolean> {
     const { clock, timers } = this.runner;
-    for (const end = clock.monotonic() + ms; !isDone();) {
-      if (clock.monotonic() >= end) return false;
-      await new Promise<void>((resolve) => timers.after(POLL_MS, resolve));
-    }
-    return true;
+    const end = clock.monotonic() + ms;
+    return until(timers, isDone, { everyMs: POLL_MS, givesUp: () => clock.monotonic() >= end });
   }
 }

@@ -2,8 +2,9 @@
  * Both sides of `ASK_OUTCOMES`. The receiver fences a session, lets the session's writes that it has begun finish, and
  * reports what it has recorded. It reports on ordinary keys, or as the coordinator of one key group on that group.
  */
-import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
-import { ASK_OUTCOMES } from '../../cluster/bus/rpc.ts';
+
+import type { Output } from '../../base/codec.ts';
+import { ASK_OUTCOMES } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import {
   BEGUN,
@@ -15,6 +16,7 @@ import {
   UNSURE,
   USED_KEY,
 } from '../../cluster/replication/reply-cache.ts';
+import { until } from '../../ports/clock.ts';
 import type { Runner } from '../execution/runner.ts';
 import { recordedReply } from '../forwarding/backup-reply.ts';
 import { FENCE_MS, MemberCalls } from '../forwarding/member-calls.ts';
@@ -44,13 +46,15 @@ export interface Report {
   readonly records: readonly Recorded[];
 }
 
+type Answer = Output<typeof ASK_OUTCOMES.answer>;
+
 export class Witness {
   private readonly runner: Runner;
   private readonly cluster: Cluster | null;
   private readonly records: Records;
   private readonly placement: Placement;
   private readonly homes: Homes;
-  private readonly calls: MemberCalls | null;
+  private readonly calls: MemberCalls<typeof ASK_OUTCOMES.question, typeof ASK_OUTCOMES.answer> | null;
 
   constructor(runner: Runner, cluster: Cluster | null, records: Records, placement: Placement, homes: Homes) {
     this.runner = runner;
@@ -58,10 +62,9 @@ export class Witness {
     this.records = records;
     this.placement = placement;
     this.homes = homes;
-    const answer = async (reader: ByteReader, writer: ByteWriter) => {
-      const [group, tag, serial, from, spanMs] = [reader.str(), reader.u32(), reader.u32(), reader.u53(), reader.f64()];
+    const answer = async ({ group, tag, serial, from, spanMs }: Output<typeof ASK_OUTCOMES.question>) => {
       const report = await this.testify(group, { tag, serial, from, sentAt: runner.clock.monotonic() - spanMs });
-      writeReport(writer, report, runner.clock.monotonic());
+      return withAges(report, runner.clock.monotonic());
     };
     this.calls = cluster && new MemberCalls(cluster, runner.timers, ASK_OUTCOMES, answer);
   }
@@ -74,14 +77,13 @@ export class Witness {
     const { clock, server } = this.runner;
     if (id === server.nodeId) return this.testify(group, question).catch(() => null);
     const askedAt = clock.monotonic();
-    const reader = await this.calls!.call(this.cluster!.peers.get(id), (writer) => {
-      writer.str(group);
-      writer.u32(question.tag);
-      writer.u32(question.serial);
-      writer.u53(question.from);
-      writer.f64(clock.monotonic() - question.sentAt + 2 * FENCE_MS);
-    });
-    return reader && readReport(reader, askedAt, clock.monotonic());
+    const spanMs = () => clock.monotonic() - question.sentAt + 2 * FENCE_MS;
+    const answer = await this.calls!.call(this.cluster!.peers.get(id), () => ({
+      ...question,
+      group,
+      spanMs: spanMs(),
+    }));
+    return answer && withTimes(answer, askedAt, clock.monotonic());
   }
 
   private async testify(group: string, question: Question): Promise<Report> {
@@ -105,7 +107,7 @@ export class Witness {
     const mayHaveWrites = tag === this.homes.tag || records.some(({ kind }) => kind === BEGUN);
     const batch = mayHaveWrites ? cluster?.replicator.latestQuorumBatch : null;
     if (batch?.isDone === false) {
-      for (let ms = 0; !batch.isDone && ms < FINISH_MS; ms += POLL_MS) await cluster!.sleep(POLL_MS);
+      await until(runner.timers, () => batch.isDone, { everyMs: POLL_MS, limitMs: FINISH_MS });
       records = find();
     }
     const { completeSince } = replyCache;
@@ -146,34 +148,22 @@ function toReport(records: readonly Recorded[]): Recorded[] {
 }
 
 /** Clocks differ, so a report travels with ages in place of times. */
-function writeReport(
-  writer: ByteWriter,
-  { completeSince, signature, stableSince, records }: Report,
-  now: number,
-): void {
-  writer.f64(now - completeSince);
-  writer.u32(signature);
-  writer.f64(now - stableSince);
-  writeList(writer, records, ({ id, kind, at, reply }) => {
-    writer.u53(id);
-    writer.u8(kind);
-    writer.f64(now - at);
-    writer.varint(reply.length);
-    writer.bytes(reply);
-  });
+function withAges({ completeSince, signature, stableSince, records }: Report, now: number): Answer {
+  const aged = records.map(({ id, kind, at, reply }) => ({ id, kind, ageMs: now - at, reply }));
+  return { completeForMs: now - completeSince, signature, stableForMs: now - stableSince, records: aged };
 }
 
 /** The report was made between the two times. Each of its ages gets the one that proves less. */
-function readReport(reader: ByteReader, askedAt: number, now: number): Report {
+function withTimes({ completeForMs, signature, stableForMs, records }: Answer, askedAt: number, now: number): Report {
   return {
-    completeSince: now - reader.f64(),
-    signature: reader.u32(),
-    stableSince: now - reader.f64(),
-    records: readList(reader, () => ({
-      id: reader.u53(),
-      kind: reader.u8() as RecordKind,
-      at: askedAt - reader.f64(),
-      reply: Buffer.from(reader.rawStr(reader.varint()), 'latin1'),
+    completeSince: now - completeForMs,
+    signature,
+    stableSince: now - stableForMs,
+    records: records.map(({ id, kind, ageMs, reply }) => ({
+      id,
+      kind: kind as RecordKind,
+      at: askedAt - ageMs,
+      reply,
     })),
   };
 }

@@ -13,7 +13,7 @@
 
 import { hostAndPort } from '../../base/address.ts';
 import { emptyBitmap, hasBit, setBit } from '../../base/bitmaps.ts';
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Output } from '../../base/codec.ts';
 import {
   KEYS_INCOMPLETE,
   KEYS_MOVING,
@@ -25,7 +25,8 @@ import {
 import { minOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
+import { CallError } from '../../cluster/bus/rpc.ts';
+import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { lacksHomes } from '../../cluster/replication/routes.ts';
 import type { Config } from '../../config/config.ts';
@@ -41,7 +42,7 @@ import { askLeaseHolders } from './peer-barrier.ts';
 import { type Division, ScanOwners } from './scan-owners.ts';
 
 /** The RPC for each kind of scan. */
-const QUESTIONS: Readonly<Record<Sought, number>> = { live: ASK_SCAN_OF, siblings: ASK_SIBLINGS_OF };
+const QUESTIONS: Record<Sought, typeof ASK_SCAN_OF> = { live: ASK_SCAN_OF, siblings: ASK_SIBLINGS_OF };
 
 const COUNT_MS = 5000;
 /** The timeout for a node to scan its partitions before another node is tried, in ms. It grows with each attempt. */
@@ -116,16 +117,15 @@ export class AllKeys {
   }
 
   private answerPeers(cluster: Cluster): void {
-    cluster.rpc.on(ASK_SCAN_OF, (_, r, w) => this.answerScan(r, w, 'live'));
-    cluster.rpc.on(ASK_SIBLINGS_OF, (_, r, w) => this.answerScan(r, w, 'siblings'));
-    cluster.rpc.on(ASK_COUNT, async (_, r, w) => {
-      const db = this.store.keys.databases[r.u8()];
-      w.varint(db === undefined ? 0 : await this.held(db));
+    cluster.rpc.on(ASK_SCAN_OF, (_, question) => this.answerScan(question, 'live'));
+    cluster.rpc.on(ASK_SIBLINGS_OF, (_, question) => this.answerScan(question, 'siblings'));
+    cluster.rpc.on(ASK_COUNT, async (_, index) => {
+      const db = this.store.keys.databases[index];
+      return db === undefined ? 0 : await this.held(db);
     });
-    cluster.rpc.on(ASK_COUNT_OF, async (_, r, w) => {
-      const asked = this.readAsked(r);
-      const count = await this.countHere(this.store.keys.databases[r.u8()], (p) => hasBit(asked, p));
-      if (count !== null) w.varint(count);
+    cluster.rpc.on(ASK_COUNT_OF, async (_, { asked, db }) => {
+      this.expectServed(asked);
+      return await this.countHere(this.store.keys.databases[db], (p) => hasBit(asked, p));
     });
   }
 
@@ -356,41 +356,24 @@ export class AllKeys {
     timeoutMs: number,
   ): Promise<Part> {
     const { rpc } = this.cluster!;
-    const fill = (w: ByteWriter) => {
-      w.str(asked.latin1Slice());
-      w.u8(db.index);
-      w.u53(cursor);
-      w.varint(count);
-    };
-    const r = await rpc.call(peer, QUESTIONS[sought], fill, timeoutMs);
-    const upTo = r.u8() === 1 ? POSITIONS : r.u53();
-    const found: Found[] = [];
-    while (!r.done) {
-      const key = r.str();
-      found.push({ key, type: r.u8(), pos: positionOf(this.store.keys.groups.slotOf(key), key) });
-    }
-    return { found, upTo };
+    const { found, upTo } = await rpc.call(peer, QUESTIONS[sought], { asked, db, cursor, count }, timeoutMs);
+    const { groups } = this.store.keys;
+    const placed = found.map(({ key, type }) => ({ key, type, pos: positionOf(groups.slotOf(key), key) }));
+    return { found: placed, upTo: upTo ?? POSITIONS };
   }
 
-  /** Reads the partitions of a peer's request. Throws if this node cannot serve one of them. */
-  private readAsked(r: ByteReader): Partitions {
-    const asked = Buffer.from(r.str(), 'latin1');
+  /** Throws if this node cannot serve one of the partitions in a peer's request. */
+  private expectServed(asked: Partitions): void {
     for (let p = 0; p < this.cluster!.ring.partitions; p++)
       if (hasBit(asked, p) && !this.mayAnswer(p))
         throw new CallError('this node cannot serve one of the requested partitions', true);
-    return asked;
   }
 
-  private async answerScan(r: ByteReader, w: ByteWriter, sought: Sought): Promise<void> {
-    const asked = this.readAsked(r);
-    const walk: Walk = { db: this.store.keys.databases[r.u8()], cursor: r.u53(), count: r.varint(), sought };
+  private async answerScan({ asked, db, cursor, count }: Output<typeof ASK_SCAN_OF.question>, sought: Sought) {
+    this.expectServed(asked);
+    const walk: Walk = { db: this.store.keys.databases[db], cursor, count, sought };
     const { found, upTo } = await this.local(walk, (p) => hasBit(asked, p));
-    w.u8(upTo >= POSITIONS ? 1 : 0);
-    if (upTo < POSITIONS) w.u53(upTo);
-    for (const f of found) {
-      w.str(f.key);
-      w.u8(f.type);
-    }
+    return { found, upTo: upTo < POSITIONS ? upTo : null };
   }
 
   /** All live keys, a page at a time. */
@@ -454,11 +437,7 @@ export class AllKeys {
     if (portion?.division === null) return this.countHere(db, portion.has);
     const counts = await this.askShares(0, portion, (peer, asked, timeoutMs) => {
       if (peer === null) return this.countHere(db, (p) => hasBit(asked, p));
-      const fill = (w: ByteWriter) => {
-        w.str(asked.latin1Slice());
-        w.u8(db.index);
-      };
-      return this.cluster!.rpc.call(peer, ASK_COUNT_OF, fill, timeoutMs).then((r) => (r.done ? null : r.varint()));
+      return this.cluster!.rpc.call(peer, ASK_COUNT_OF, { asked, db }, timeoutMs);
     });
     return counts.reduce((sum, n) => (sum === null || n === null ? null : sum + n), 0);
   }
@@ -483,12 +462,9 @@ export class AllKeys {
     let copies = 0;
     for (let p = 0; p < ring.partitions; p++) copies += ring.homes(p).filter((id) => answering.has(id)).length;
     const counts = asked.map((peer) =>
-      cluster.rpc
-        .call(peer, ASK_COUNT, (w) => w.u8(db.index), COUNT_MS)
-        .then((r) => r.varint())
-        .catch(() => {
-          throw KEYS_INCOMPLETE;
-        }),
+      cluster.rpc.call(peer, ASK_COUNT, db, COUNT_MS).catch(() => {
+        throw KEYS_INCOMPLETE;
+      }),
     );
     return Promise.all([this.held(db), ...counts]).then((all) =>
       Math.round((all.reduce((a, b) => a + b, 0) * ring.partitions) / Math.max(1, copies)),

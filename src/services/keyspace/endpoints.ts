@@ -8,7 +8,7 @@
 import { hostAndPort } from '../../base/address.ts';
 import type { Link } from '../../cluster/bus/link.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { TELL_ENDPOINT } from '../../cluster/bus/rpc.ts';
+import { TELL_ENDPOINT } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import type { Connection } from '../../ports/transport.ts';
@@ -46,8 +46,8 @@ export class Endpoints {
     this.config = config;
     this.cluster = cluster;
     if (cluster === null) return;
-    cluster.rpc.on(TELL_ENDPOINT, (peer, r) => {
-      this.announcedByPeers.set(peer.id, { tlsPort: r.varint(), hostname: r.str(), link: peer.link });
+    cluster.rpc.on(TELL_ENDPOINT, (peer, endpoint) => {
+      this.announcedByPeers.set(peer.id, { ...endpoint, link: peer.link });
     });
     for (const name of ['cluster-announce-hostname', 'cluster-announce-tls-port'])
       this.config.onChange(name, () => {
@@ -63,18 +63,8 @@ export class Endpoints {
   }
 
   private tell(peer: Peer): void {
-    const { tlsPort, hostname } = this.own;
-    const told = this.cluster!.rpc.call(
-      peer,
-      TELL_ENDPOINT,
-      (w) => {
-        w.varint(tlsPort);
-        w.str(hostname);
-      },
-      TELL_MS,
-    );
     // A failure is ignored, because the values are sent again when the peer is next reachable.
-    told.catch(() => {});
+    this.cluster!.rpc.call(peer, TELL_ENDPOINT, this.own, TELL_MS).catch(() => {});
   }
 
   private get own(): Announced {

@@ -10,12 +10,12 @@
  * one cluster merges into another (`cluster/membership/cluster-merge.ts`).
  */
 
-import { type ByteReader, ByteWriter, writeList } from '../../base/bytes.ts';
+import type { Output } from '../../base/codec.ts';
 import { FLUSH_UNCONFIRMED } from '../../base/errors.ts';
 import { COUNTS_PER_MS } from '../../causality/clock.ts';
-import { FLOORS } from '../../cluster/bus/messages.ts';
+import { FLOORS, sendMessage } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_FLUSH } from '../../cluster/bus/rpc.ts';
+import { ASK_FLUSH } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Database } from '../../store/keyspace/database.ts';
@@ -28,6 +28,8 @@ type ClusterView = Pick<
 >;
 
 const FLUSH_MS = 2000;
+
+type Floors = Output<typeof FLOORS.payload>;
 
 export class Flushes {
   private readonly store: Store;
@@ -46,11 +48,12 @@ export class Flushes {
     this.cluster = cluster;
     if (cluster === null) return;
     const { messages, membership, startupGate } = cluster;
-    messages.on(FLOORS, (peer, r) => {
+    messages.on(FLOORS, (peer, floors) => {
       // A starting node must apply the flushes that it has missed before it serves clients.
-      if (membership.hasMember(peer.id)) startupGate.waitFor(messages.logFailure(FLOORS, this.onFloors(peer.id, r)));
+      if (membership.hasMember(peer.id))
+        startupGate.waitFor(messages.logFailure(FLOORS.kind, this.onFloors(peer.id, floors)));
     });
-    cluster.rpc.on(ASK_FLUSH, (peer, r) => this.onFloors(peer.id, r, FLUSH_MS));
+    cluster.rpc.on(ASK_FLUSH, (peer, floors) => this.onFloors(peer.id, floors, FLUSH_MS));
   }
 
   /**
@@ -67,12 +70,11 @@ export class Flushes {
     if (this.cluster === null || this.cluster.status.isAlone) return null;
     // The reply needs no peer, because unreachable ones are not waited for.
     this.store.journal.requireStore();
-    const fill = (w: ByteWriter) => this.writeFloors(w, databases);
     const { peers, ring } = this.cluster;
     const others = [...peers.byId.values()].filter((p) => p.isHealthy && ring.isMember(p.id));
     // A stalled peer is sent the floors too, so that it finds them waiting on its link when it resumes.
     for (const peer of peers.byId.values()) if (!others.includes(peer)) this.sendFloors(peer);
-    return Promise.all(others.map((peer) => this.askToFlush(peer, fill))).then(
+    return Promise.all(others.map((peer) => this.askToFlush(peer, databases))).then(
       () => {},
       () => {
         throw FLUSH_UNCONFIRMED;
@@ -93,11 +95,11 @@ export class Flushes {
    * Sends the flush to a peer, and repeats it if the link was replaced meanwhile. A peer that has lost its link gets
    * the flush when it is reachable again.
    */
-  private async askToFlush(peer: Peer, fill: (w: ByteWriter) => void): Promise<void> {
+  private async askToFlush(peer: Peer, databases: readonly Database[]): Promise<void> {
     for (;;) {
       const { link } = peer;
       try {
-        await this.cluster!.rpc.call(peer, ASK_FLUSH, fill, FLUSH_MS);
+        await this.cluster!.rpc.call(peer, ASK_FLUSH, this.floorsOf(databases), FLUSH_MS);
         return;
       } catch (error) {
         if (peer.link === link) throw error;
@@ -106,20 +108,13 @@ export class Flushes {
     }
   }
 
-  private writeFloors(w: ByteWriter, databases: readonly Database[]): void {
-    const list = databases.filter((db) => db.floor > 0);
-    writeList(w, list, (db) => {
-      w.u8(db.index);
-      w.u53(db.floor);
-    });
-    w.str(this.askedBy);
+  private floorsOf(databases: readonly Database[]): Floors {
+    return { databases: databases.filter((db) => db.floor > 0), by: this.askedBy };
   }
 
   /** Sends all flush floors to a peer that may have missed a flush. */
   sendFloors(peer: Peer): void {
-    const w = new ByteWriter(64);
-    this.writeFloors(w, this.store.keys.databases);
-    peer.link?.send(FLOORS, w.buf, 0, w.pos);
+    sendMessage(peer.link, FLOORS, this.floorsOf(this.store.keys.databases));
   }
 
   /**
@@ -127,10 +122,10 @@ export class Flushes {
    * @param waitsMs how long the peer waits for this node. This node's own writes up to this long after the floor are
    *   removed too
    */
-  onFloors(from: string, r: ByteReader, waitsMs = 0): Promise<void> {
+  onFloors(from: string, message: Floors, waitsMs = 0): Promise<void> {
     const floors: number[] = [];
-    for (let n = r.varint(); n > 0; n--) floors[r.u8()] = r.u53();
-    const by = r.str() || `a member, as node ${from.slice(0, 8)} tells`;
+    for (const { index, floor } of message.databases) floors[index] = floor;
+    const by = message.by || `a member, as node ${from.slice(0, 8)} tells`;
     return this.adoptFloors(floors, by, waitsMs, this.cluster?.peers.get(from));
   }
 

@@ -6,7 +6,7 @@
  * deliver in order, so all earlier messages have arrived when the response does.
  */
 import { OTHERS_SILENT, REFETCHING } from '../../base/errors.ts';
-import { ASK_TIME } from '../../cluster/bus/rpc.ts';
+import { ASK_TIME } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 
 type ClusterView = Pick<Cluster, 'peers' | 'rpc' | 'ring' | 'readiness' | 'sleep'>;
@@ -29,7 +29,7 @@ export async function awaitPeerBarrier(cluster: ClusterView): Promise<void> {
     if (cluster.readiness.isStarting) throw REFETCHING;
     const asked = [...cluster.peers.byId.values()].filter((peer) => peer.isHealthy);
     const answers = await Promise.allSettled(
-      asked.map((peer) => cluster.rpc.call(peer, ASK_TIME, () => {}, tries * ANSWER_MS)),
+      asked.map((peer) => cluster.rpc.call(peer, ASK_TIME, null, tries * ANSWER_MS)),
     );
     if (answers.every(({ status }) => status === 'fulfilled')) return;
   }
@@ -38,5 +38,5 @@ export async function awaitPeerBarrier(cluster: ClusterView): Promise<void> {
 
 /** Makes one RPC to each holder of a lease. A holder's acknowledged writes have arrived when its response does. */
 export function askLeaseHolders({ leases, rpc }: Pick<Cluster, 'leases' | 'rpc'>): Promise<unknown>[] {
-  return [...leases.grantor.leaseHolders].map((peer) => rpc.call(peer, ASK_TIME, () => {}, LEASE_HOLDER_MS));
+  return [...leases.grantor.leaseHolders].map((peer) => rpc.call(peer, ASK_TIME, null, LEASE_HOLDER_MS));
 }

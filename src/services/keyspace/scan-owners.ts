@@ -15,12 +15,13 @@
  * map given to each client machine is kept too, and such a client gets an error that makes it fetch a new map.
  */
 
-import { type ByteReader, type ByteWriter, writeList } from '../../base/bytes.ts';
+import type { Output } from '../../base/codec.ts';
 import { OLD_MAP, PARTS_UNSETTLED } from '../../base/errors.ts';
 import { MAX_MAPPED_HOSTS } from '../../base/limits.ts';
 import { maxOf, minOf } from '../../base/lists.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_LISTERS, CallError } from '../../cluster/bus/rpc.ts';
+import { CallError } from '../../cluster/bus/rpc.ts';
+import { ASK_LISTERS } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Clock } from '../../ports/clock.ts';
 
@@ -51,6 +52,8 @@ export interface Division {
 
 const short = (id: string) => id.slice(0, ID_DIGITS);
 
+type GivenMaps = NonNullable<Output<typeof ASK_LISTERS.question>>;
+
 export class ScanOwners {
   private readonly cluster: Cluster;
   private readonly clock: Clock;
@@ -65,10 +68,9 @@ export class ScanOwners {
     this.cluster = cluster;
     this.clock = clock;
     this.missedAt.set(cluster.self, Math.floor(clock.now()));
-    cluster.rpc.on(ASK_LISTERS, (_, r, w) => {
-      if (!r.done) this.read(r);
-      w.str(this.name);
-      w.u8(this.isCalm ? 1 : 0);
+    cluster.rpc.on(ASK_LISTERS, (_, given) => {
+      if (given !== null) this.merge(given);
+      return { name: this.name, isCalm: this.isCalm };
     });
   }
 
@@ -103,34 +105,22 @@ export class ScanOwners {
 
   private tell(peer: Peer, hosts: readonly string[]): void {
     // A failure is ignored, because the maps are sent again when the peer is next reachable.
-    this.cluster.rpc.call(peer, ASK_LISTERS, (w) => this.write(w, hosts), ASK_MS).catch(() => {});
+    this.cluster.rpc.call(peer, ASK_LISTERS, this.givenTo(hosts), ASK_MS).catch(() => {});
   }
 
-  private write(w: ByteWriter, hosts: readonly string[]): void {
-    w.u53(this.firstMapAt);
-    writeList(w, [...this.missedAt], ([id, at]) => {
-      w.str(id);
-      w.u53(at);
-    });
-    writeList(w, hosts, (host) => {
+  private givenTo(hosts: readonly string[]): GivenMaps {
+    const maps = hosts.map((host) => {
       const { at, masters } = this.maps.get(host)!;
-      w.str(host);
-      w.u53(at);
-      w.str(masters.join());
+      return { host, at, masters: masters.join() };
     });
+    return { firstMapAt: this.firstMapAt, missedAt: [...this.missedAt], maps };
   }
 
-  private read(r: ByteReader): void {
-    this.firstMapAt = Math.min(this.firstMapAt, r.u53());
-    for (let n = r.varint(); n > 0; n--) {
-      const id = r.str();
-      this.missedAt.set(id, Math.max(this.missedAt.get(id) ?? 0, r.u53()));
-    }
-    for (let n = r.varint(); n > 0; n--) {
-      const host = r.str();
-      const map = { at: r.u53(), masters: r.str().split(',') };
-      if (map.at > (this.maps.get(host)?.at ?? 0)) this.keep(host, map);
-    }
+  private merge({ firstMapAt, missedAt, maps }: GivenMaps): void {
+    this.firstMapAt = Math.min(this.firstMapAt, firstMapAt);
+    for (const [id, at] of missedAt) this.missedAt.set(id, Math.max(this.missedAt.get(id) ?? 0, at));
+    for (const { host, at, masters } of maps)
+      if (at > (this.maps.get(host)?.at ?? 0)) this.keep(host, { at, masters: masters.split(',') });
   }
 
   // ------------------------------------------------------------------ who lists
@@ -178,14 +168,14 @@ export class ScanOwners {
       if (cluster.readiness.isStarting) continue;
       const others = this.healthy.filter((id) => id !== self).map((id) => peers.get(id));
       // After a disagreement, the request also carries this node's state, so that the peers converge.
-      const fill = (w: ByteWriter) => (tries > 0 ? this.write(w, []) : undefined);
-      const answers = await Promise.allSettled(others.map((peer) => rpc.call(peer, ASK_LISTERS, fill, ASK_MS)));
+      const given = tries > 0 ? this.givenTo([]) : null;
+      const answers = await Promise.allSettled(others.map((peer) => rpc.call(peer, ASK_LISTERS, given, ASK_MS)));
       if (answers.some((a) => a.status === 'rejected' && a.reason instanceof CallError && a.reason.isUnknown))
         return null;
-      const views = answers.map((a) => (a.status === 'rejected' ? null : { name: a.value.str(), calm: a.value.u8() }));
+      const views = answers.map((a) => (a.status === 'rejected' ? null : a.value));
       const { name } = this;
       if (views.every((view) => view?.name === name))
-        return this.divide(host, this.isCalm && views.every((view) => view?.calm === 1));
+        return this.divide(host, this.isCalm && views.every((view) => view?.isCalm));
     }
     throw PARTS_UNSETTLED;
   }

@@ -3,7 +3,7 @@
  * settings two sites may both accept writes to a key that should have one owner. Linked nodes therefore send each other
  * their value, and the status reports any difference.
  */
-import { TELL_SITE_OWNERS } from '../../cluster/bus/rpc.ts';
+import { TELL_SITE_OWNERS } from '../../cluster/bus/rpc-types.ts';
 import type { Config } from '../../config/config.ts';
 import { SITE_TIMEOUT_MS } from '../../sites/messages.ts';
 import type { RemoteNode } from '../../sites/remote-site.ts';
@@ -22,8 +22,8 @@ export class SiteOwnerCheck {
     const links = sites.links!;
     const { rpc, nodeOf } = links.bus;
     const tell = ({ peer }: RemoteNode) =>
-      void rpc.call(peer, TELL_SITE_OWNERS, (w) => w.str(config.get('site-owner')), SITE_TIMEOUT_MS).catch(() => {});
-    rpc.on(TELL_SITE_OWNERS, (peer, r) => void this.told.set(nodeOf(peer), r.str()));
+      void rpc.call(peer, TELL_SITE_OWNERS, config.get('site-owner'), SITE_TIMEOUT_MS).catch(() => {});
+    rpc.on(TELL_SITE_OWNERS, (peer, owners) => void this.told.set(nodeOf(peer), owners));
     links.linked.add(tell);
     config.onChange('site-owner', () => links.linkedNodes().forEach(tell));
   }

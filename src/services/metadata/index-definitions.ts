@@ -7,7 +7,7 @@
  */
 import type { Budget } from '../../base/budget.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
-import { TELL_INDEXES } from '../../cluster/bus/rpc.ts';
+import { TELL_INDEXES } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import type { Log } from '../../ports/log.ts';

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Settings, libraries and index definitions keep the bytes that 0.5.0 writes to its disk and sends on the bus. */
 import assert from 'node:assert/strict';
-import { TELL_FUNCTIONS, TELL_INDEXES, TELL_SETTINGS } from '../../cluster/bus/rpc.ts';
+import { TELL_FUNCTIONS, TELL_INDEXES, TELL_SETTINGS } from '../../cluster/bus/rpc-types.ts';
 import type { Machine } from '../../sim/cluster.ts';
 import { test } from '../../sim/effort.ts';
 import { Scene } from '../../sim/scene.ts';
@@ -33,7 +33,7 @@ test('a node reads, stores and sends the formats of 0.5.0', async () => {
     const [sender, receiver] = s.cluster.machines;
     const { rpc, peers } = sender.server!.routing!.cluster;
     const peer = peers.get(receiver.server!.store.identity.nodeId);
-    const sentBack = new Map<number, string>();
+    const sentBack = new Map<typeof TELL_SETTINGS, string>();
     for (const [question, bytes] of ON_THE_BUS) {
       rpc.on(question, (_, r) => void sentBack.set(question, r.rawStr(r.end - r.pos)));
       await rpc.call(peer, question, (w) => w.rawStr(bytes), ANSWER_MS);

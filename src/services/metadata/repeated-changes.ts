@@ -11,10 +11,9 @@
  * - No definition that the command concerns has changed since. Otherwise the reply would report a state that is gone.
  */
 
-import { writeList } from '../../base/bytes.ts';
 import { hash52 } from '../../base/hash.ts';
 import { tunable } from '../../base/tunable.ts';
-import { ASK_REPEAT } from '../../cluster/bus/rpc.ts';
+import { ASK_REPEAT } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Listeners } from '../../cluster/events/cluster-events.ts';
 import type { Clock } from '../../ports/clock.ts';
@@ -55,12 +54,7 @@ export class RepeatedChanges {
     this.cluster = cluster;
     this.clock = clock;
     for (const kind of ['library', 'index'] as const) changes[kind].add((key) => this.forget(subjectOf(kind, key)));
-    cluster.rpc.on(ASK_REPEAT, (_, r, w) => {
-      const change = this.recent(r.u53());
-      if (change === undefined) return;
-      writeList(w, change.subjects, (subject) => w.str(subject));
-      if (change.reply !== null) w.str(change.reply);
-    });
+    cluster.rpc.on(ASK_REPEAT, (_, digest) => this.recent(digest) ?? null);
   }
 
   /** Records a change. Call it in the same tick as the change, so that no peer sees the change without the record. */
@@ -83,12 +77,9 @@ export class RepeatedChanges {
     // Some programs try to create their index before each write, and these refusals should cost no request.
     if (this.clock.monotonic() - this.changedAt >= REPEAT_MS || this.recent(digest) !== undefined) return null;
     const asked = [...peers.byId.values()].filter((peer) => peer.isHealthy);
-    const responses = await Promise.allSettled(
-      asked.map((peer) => rpc.call(peer, ASK_REPEAT, (w) => w.u53(digest), ASK_MS)),
-    );
-    const [r] = responses.flatMap((x) => (x.status === 'fulfilled' && !x.value.done ? x.value : []));
-    if (r === undefined || this.recent(digest) !== undefined) return null;
-    const change = { subjects: Array.from({ length: r.varint() }, () => r.str()), reply: r.done ? null : r.str() };
+    const responses = await Promise.allSettled(asked.map((peer) => rpc.call(peer, ASK_REPEAT, digest, ASK_MS)));
+    const [change] = responses.flatMap((x) => (x.status === 'fulfilled' ? (x.value ?? []) : []));
+    if (change === undefined || this.recent(digest) !== undefined) return null;
     this.note(digest, change);
     return change;
   }

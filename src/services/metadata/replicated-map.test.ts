@@ -4,7 +4,8 @@
  */
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { ASK_SETTINGS, CallError, TELL_FUNCTIONS } from '../../cluster/bus/rpc.ts';
+import { CallError } from '../../cluster/bus/rpc.ts';
+import { ASK_SETTINGS, TELL_FUNCTIONS } from '../../cluster/bus/rpc-types.ts';
 import type { Machine } from '../../sim/cluster.ts';
 import { runs, SEED, scaledTest, test } from '../../sim/effort.ts';
 import { Scene } from '../../sim/scene.ts';
@@ -16,7 +17,7 @@ function appliedAfter(changes: readonly [string, SettingEntry][]): Map<string, s
   const applied = new Map<string, string | null>();
   const map = new ReplicatedMap<SettingEntry>({
     metaKey: 'test',
-    rpc: 0,
+    rpc: TELL_FUNCTIONS,
     sends: 'changes',
     waitsFor: 'healthy',
     writeToDisk: writeEntries,

@@ -8,10 +8,12 @@
  * a tombstone, which is an entry whose value is null.
  */
 import { type ByteReader, type ByteWriter, encode } from '../../base/bytes.ts';
+import type { byHand, nothing } from '../../base/codec.ts';
 import { failToKeep } from '../../base/errors.ts';
 import { NameTally } from '../../base/name-tally.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { CallError, Rpc } from '../../cluster/bus/rpc.ts';
+import type { RpcType } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { Listeners } from '../../cluster/events/cluster-events.ts';
 import type { Engine } from '../../ports/engine.ts';
@@ -30,7 +32,7 @@ export interface MapSpec<E extends SettingEntry> {
   /** The metadata key under which the node stores the map. */
   readonly metaKey: string;
   /** The RPC that carries entries. */
-  readonly rpc: number;
+  readonly rpc: RpcType<typeof byHand, typeof nothing>;
   /** Selects what a local change sends: only the changed entries, or the whole map. */
   readonly sends: 'changes' | 'all';
   /** The peers whose responses a local change waits for. */

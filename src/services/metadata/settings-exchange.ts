@@ -9,7 +9,8 @@
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_SETTINGS, type CallError } from '../../cluster/bus/rpc.ts';
+import type { CallError } from '../../cluster/bus/rpc.ts';
+import { ASK_SETTINGS } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { START_MS } from '../../cluster/readiness/startup-gate.ts';
 import type { Clock } from '../../ports/clock.ts';
@@ -34,7 +35,7 @@ export class SettingsExchange {
     this.cluster = cluster;
     this.clock = clock;
     this.startedAt = cluster.peers.listeningTime(clock.monotonic());
-    cluster.rpc.on(ASK_SETTINGS, (_peer, _r, w) => this.writeAll(w));
+    cluster.rpc.onByHand(ASK_SETTINGS, (_peer, _question, w) => this.writeAll(w));
     // The stored settings are loaded before the cluster is opened, so their map is connected only now.
     settings.map.connect(cluster);
   }
@@ -58,22 +59,20 @@ export class SettingsExchange {
   /** Requests all settings from a peer, and retries until the peer responds or is no longer healthy. */
   private ask(peer: Peer): Promise<void> {
     const { rpc, ring } = this.cluster;
-    return rpc
-      .call(peer, ASK_SETTINGS, () => {}, ANSWER_MS)
-      .then(
-        (r) => {
-          if (r.done || (ring.layout !== null && !rpc.isMember(peer.id))) return;
-          // A failed save is ignored, because the settings are requested again after the next start.
-          this.takeAll(r).catch(() => {});
-          this.hasHeard = true;
-          this.onHeard();
-        },
-        async (error: CallError) => {
-          if (error.isRefused || !peer.isHealthy) return;
-          await this.cluster.sleep(RETRY_MS);
-          if (peer.isHealthy) await this.ask(peer);
-        },
-      );
+    return rpc.call(peer, ASK_SETTINGS, null, ANSWER_MS).then(
+      (r) => {
+        if (r.done || (ring.layout !== null && !rpc.isMember(peer.id))) return;
+        // A failed save is ignored, because the settings are requested again after the next start.
+        this.takeAll(r).catch(() => {});
+        this.hasHeard = true;
+        this.onHeard();
+      },
+      async (error: CallError) => {
+        if (error.isRefused || !peer.isHealthy) return;
+        await this.cluster.sleep(RETRY_MS);
+        if (peer.isHealthy) await this.ask(peer);
+      },
+    );
   }
 
   private writeAll(w: ByteWriter): void {

@@ -15,7 +15,7 @@
 import { createHash } from 'node:crypto';
 import { assert } from '../../base/assert.ts';
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
-import { TELL_SETTINGS } from '../../cluster/bus/rpc.ts';
+import { TELL_SETTINGS } from '../../cluster/bus/rpc-types.ts';
 import { CLUSTER_DIRECTIVES } from '../../config/cluster-directives.ts';
 import type { Config } from '../../config/config.ts';
 import type { Users } from '../../connection/users.ts';

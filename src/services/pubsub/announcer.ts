@@ -7,8 +7,7 @@
  * node's announcements in order. A lease on a key is granted or returned only after they have arrived, so the
  * announcements of the key's next writer arrive later.
  */
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { TELL_PUBLISHING } from '../../cluster/bus/rpc.ts';
+import { TELL_PUBLISHING } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
@@ -31,7 +30,9 @@ export class Announcer {
     this.cluster = cluster;
     this.order = order;
     this.now = now;
-    cluster.rpc.on(TELL_PUBLISHING, (peer, r) => this.onTold(peer.id, r));
+    cluster.rpc.on(TELL_PUBLISHING, (peer, { timestamp, origin, keys }) =>
+      this.take(peer.id, origin, timestamp, new Set(keys)),
+    );
   }
 
   /**
@@ -42,28 +43,16 @@ export class Announcer {
     const { self, peers, rpc, leases } = this.cluster;
     const keys = new Set<number>();
     for (let c: UndoRecord | null = changes; c !== null; c = c.next) keys.add(positionOf(c.o.slot, c.o.key));
-    const fill = (w: ByteWriter) => {
-      w.u53(changes.to);
-      w.str(origin);
-      for (const key of keys) w.u53(key);
-    };
     for (const id of listeners) {
       if (id === self) {
         this.take(self, origin, changes.to, keys);
         continue;
       }
       const peer = peers.get(id);
-      const told = rpc.call(peer, TELL_PUBLISHING, fill, ANSWER_MS).catch(() => {});
+      const told = rpc.call(peer, TELL_PUBLISHING, { timestamp: changes.to, origin, keys }, ANSWER_MS).catch(() => {});
       if (peer.isHealthy) leases.keepKeysUntil(peer, told);
     }
     return nameOf(self, changes.to);
-  }
-
-  private onTold(node: string, r: ByteReader): void {
-    const [timestamp, origin] = [r.u53(), r.str()];
-    const keys = new Set<number>();
-    while (!r.done) keys.add(r.u53());
-    this.take(node, origin, timestamp, keys);
   }
 
   private take(node: string, origin: string, timestamp: number, keys: Set<number>): void {

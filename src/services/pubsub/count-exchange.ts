@@ -7,7 +7,7 @@
  */
 import { type ByteReader, type ByteWriter, writeList } from '../../base/bytes.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { TELL_SUBSCRIBERS } from '../../cluster/bus/rpc.ts';
+import { TELL_SUBSCRIBERS } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { OutputGate } from '../../connection/output-gate.ts';
 import { KINDS, type Kind } from '../../connection/subscriptions.ts';

@@ -9,9 +9,8 @@
  *
  * A node that misses `DELIVERY_MS` is *overdue*, and no reply waits for it until it has caught up.
  */
-import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Link } from '../../cluster/bus/link.ts';
-import { ASK_DELIVERED, DELIVERED } from '../../cluster/bus/messages.ts';
+import { ASK_DELIVERED, DELIVERED, sendMessage } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { MessageHandlers } from '../../cluster/events/message-handlers.ts';
 import { OutputGate } from '../../connection/output-gate.ts';
@@ -58,13 +57,12 @@ export class DeliveryAcks {
   private readonly destinations = new Map<Peer | null, Destination>();
   private hasUnsent = false;
   private lastId = 0;
-  private readonly w = ByteWriter.scratch(256);
   private readonly deps: DeliveryAcksDeps;
 
   constructor(deps: DeliveryAcksDeps) {
     this.deps = deps;
-    deps.messages.on(ASK_DELIVERED, (peer, r, link) => this.onRequest(peer, r, link));
-    deps.messages.on(DELIVERED, (peer, r) => this.onAck(peer, r.u53()));
+    deps.messages.on(ASK_DELIVERED, (peer, { id, connections }, link) => this.onRequest(peer, link, id, connections));
+    deps.messages.on(DELIVERED, (peer, id) => this.onAck(peer, id));
   }
 
   /**
@@ -107,24 +105,13 @@ export class DeliveryAcks {
       to.unacked.set(id, to.unsent);
       to.unsent = null;
       if (to.link === null) this.whenDelivered(THIS_NODE, [...connections], () => this.onAck(null, id));
-      else this.send(to.link, ASK_DELIVERED, id, connections);
+      else sendMessage(to.link, ASK_DELIVERED, { id, connections });
     }
   }
 
-  private send(link: Link, kind: number, id: number, connections: Iterable<number> = []): void {
-    const { w } = this;
-    w.reset();
-    w.u53(id);
-    for (const connection of connections) w.varint(connection);
-    link.send(kind, w.buf, 0, w.pos);
-  }
-
-  private onRequest(peer: Peer, r: ByteReader, link: Link): void {
-    const id = r.u53();
-    const connections: number[] = [];
-    while (!r.done) connections.push(r.varint());
+  private onRequest(peer: Peer, link: Link, id: number, connections: number[]): void {
     this.deps.relay.whenCaughtUp(peer, () =>
-      this.whenDelivered(peer.id, connections, () => this.send(link, DELIVERED, id)),
+      this.whenDelivered(peer.id, connections, () => sendMessage(link, DELIVERED, id)),
     );
   }
 

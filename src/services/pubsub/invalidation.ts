@@ -20,7 +20,7 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { CHANGED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { TELL_FOLLOWING } from '../../cluster/bus/rpc.ts';
+import { TELL_FOLLOWING } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Client } from '../../connection/client.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
@@ -89,7 +89,7 @@ export class Invalidation {
     });
     this.cluster = deps.cluster;
     this.cluster?.messages.on(CHANGED, (_, r) => this.onChanges(r));
-    this.cluster?.rpc.on(TELL_FOLLOWING, (peer, r) => this.onFollow(peer, r.u8()));
+    this.cluster?.rpc.on(TELL_FOLLOWING, (peer, interest) => this.onFollow(peer, interest));
   }
 
   get isAlone(): boolean {
@@ -128,8 +128,7 @@ export class Invalidation {
   }
 
   private async sendInterest(peer: Peer): Promise<void> {
-    const { ownInterest } = this;
-    await this.cluster!.rpc.call(peer, TELL_FOLLOWING, (w) => w.u8(ownInterest), CONFIRM_MS).catch(() => {});
+    await this.cluster!.rpc.call(peer, TELL_FOLLOWING, this.ownInterest, CONFIRM_MS).catch(() => {});
   }
 
   /** Requests all changes from the peers after a change of routes. It must run before commands use the new routes. */

@@ -9,7 +9,7 @@ import { Budget } from '../../base/budget.ts';
 import { ByteReader, type ByteWriter, encode } from '../../base/bytes.ts';
 import { outOfMemory, ReplyError } from '../../base/errors.ts';
 import { hash52 } from '../../base/hash.ts';
-import { TELL_FUNCTIONS } from '../../cluster/bus/rpc.ts';
+import { TELL_FUNCTIONS } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Log } from '../../ports/log.ts';
 import { ScriptError, type ScriptFunction, type ScriptVM } from '../../ports/script-vm.ts';

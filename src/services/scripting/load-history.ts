@@ -6,7 +6,6 @@
  * the flush has seen, and a script stays while one of its stamps is above its floor. A stamp is compared only with the
  * floor of its own loader, so a wrong clock can't make a flush remove a later load.
  */
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Clock } from '../../ports/clock.ts';
 
 /** A script keeps the latest stamps of this many other loaders. */
@@ -16,20 +15,6 @@ export const MAX_FLOORS = 1024;
 
 export type Stamp = readonly [loader: number, number: number];
 export type Stamps = readonly Stamp[];
-
-export function writeStamps(w: ByteWriter, stamps: Stamps): void {
-  w.u53(stamps.length);
-  for (const [loader, number] of stamps) {
-    w.u53(loader);
-    w.u53(number);
-  }
-}
-
-export function readStamps(r: ByteReader): Stamps {
-  const stamps: Stamp[] = [];
-  for (let n = r.u53(); n > 0; n--) stamps.push([r.u53(), r.u53()]);
-  return stamps;
-}
 
 /** Returns the highest stamp of each loader, from the earliest to the latest. */
 export function latestOf(stamps: Stamps): Stamps {

@@ -9,16 +9,16 @@
  * flush may all restart while another node, which has missed it, keeps running.
  */
 import { hash } from 'node:crypto';
-import { ByteReader, type ByteWriter, encode } from '../../base/bytes.ts';
+import { ByteReader, encode } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_SCRIPT, FORGET_SCRIPTS, OFFER_SCRIPTS, TELL_SCRIPT } from '../../cluster/bus/rpc.ts';
+import { ASK_SCRIPT, FORGET_SCRIPTS, loadStamps, OFFER_SCRIPTS, TELL_SCRIPT } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { START_MS } from '../../cluster/readiness/startup-gate.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Engine } from '../../ports/engine.ts';
-import { latestOf, readStamps, type Stamps, writeStamps } from './load-history.ts';
-import { type Offer, readOffer, ScriptOffers, writeOffer } from './script-offers.ts';
+import { latestOf, type Stamps } from './load-history.ts';
+import { type Offer, ScriptOffers } from './script-offers.ts';
 import type { KnownScript, ScriptStore } from './script-store.ts';
 
 export type ClusterView = Pick<Cluster, 'status' | 'peers' | 'rpc' | 'readiness'>;
@@ -55,15 +55,15 @@ export class ScriptExchange {
     this.clock = clock;
     this.cluster = cluster;
     this.offers = new ScriptOffers(cache, rpc);
-    rpc.on(TELL_SCRIPT, (peer, r) => void this.readScript(peer, r, r.u8() === 1, false));
-    rpc.on(ASK_SCRIPT, (_, r, w) => this.answerRequest(r, w));
-    rpc.on(OFFER_SCRIPTS, (peer, r) => this.takeOffer(peer, readOffer(r)));
-    rpc.on(FORGET_SCRIPTS, (_peer, _r, w) => writeStamps(w, this.report()));
+    rpc.on(TELL_SCRIPT, (peer, { isLoaded, script }) => void this.takeScript(peer, script, isLoaded, false));
+    rpc.on(ASK_SCRIPT, (_, { sha, isEval }) => this.answerRequest(sha, isEval ?? false));
+    rpc.on(OFFER_SCRIPTS, (peer, offer) => this.takeOffer(peer, offer));
+    rpc.on(FORGET_SCRIPTS, () => this.report());
   }
 
   async open(engine: Pick<Engine, 'getMeta' | 'setMeta'>): Promise<void> {
     const stored = await engine.getMeta(FLOORS_KEY);
-    if (stored !== null) this.cache.flush(readStamps(new ByteReader(stored)));
+    if (stored !== null) this.cache.flush(loadStamps.read(new ByteReader(stored)));
     this.engine = engine;
   }
 
@@ -104,14 +104,10 @@ export class ScriptExchange {
 
   /** Sends a script that is new at this node to the peers. */
   broadcast({ sha, source, stamps }: KnownScript, isLoaded: boolean): void {
-    const fill = (w: ByteWriter) => {
-      w.u8(Number(isLoaded));
-      w.str(source.latin1Slice());
-      writeStamps(w, stamps);
-    };
+    const question = { isLoaded, script: { source, stamps } };
     // A peer that misses the script of an `EVAL` requests it when it needs it.
     const onFailure = () => isLoaded && this.offers.offer(sha);
-    for (const peer of this.peers()) this.cluster.rpc.call(peer, TELL_SCRIPT, fill, ANSWER_MS).catch(onFailure);
+    for (const peer of this.peers()) this.cluster.rpc.call(peer, TELL_SCRIPT, question, ANSWER_MS).catch(onFailure);
   }
 
   /** Requests a script from the peers, and caches it if any peer has it. Resolves with true if so. */
@@ -125,33 +121,28 @@ export class ScriptExchange {
   }
 
   private async request(peer: Peer, sha: string, isEval: boolean): Promise<boolean> {
-    const ask = (w: ByteWriter) => {
-      w.str(sha);
-      if (isEval) w.u8(1);
-    };
-    const r = await this.cluster.rpc.call(peer, ASK_SCRIPT, ask, ANSWER_MS);
-    const how = r.u8();
-    return how !== MISSING && this.readScript(peer, r, how === LOADED, isEval);
+    const { how, script } = await this.cluster.rpc.call(peer, ASK_SCRIPT, { sha, isEval: isEval || null }, ANSWER_MS);
+    return script !== null && this.takeScript(peer, script, how === LOADED, isEval);
   }
 
-  private answerRequest(r: ByteReader, w: ByteWriter): void {
+  private answerRequest(sha: string, isEval: boolean) {
     const { cache } = this;
-    const sha = r.str();
-    const isEval = !r.done && r.u8() === 1;
     const source = isEval ? cache.sourceOf(sha) : cache.get(sha)?.source;
-    w.u8(source === undefined ? MISSING : cache.isLoaded(sha) ? LOADED : EVALUATED);
-    if (source === undefined) return;
-    w.str(source.latin1Slice());
-    writeStamps(w, cache.get(sha)?.stamps ?? []);
+    if (source === undefined) return { how: MISSING, script: null };
+    return { how: cache.isLoaded(sha) ? LOADED : EVALUATED, script: { source, stamps: cache.get(sha)?.stamps ?? [] } };
   }
 
   /** Caches the script that a peer has sent, and returns true, unless it is flushed and no `EVAL` waits for it. */
-  private readScript(peer: Peer, r: ByteReader, isLoaded: boolean, isEval: boolean): boolean {
+  private takeScript(
+    peer: Peer,
+    { source, stamps }: Pick<KnownScript, 'source' | 'stamps'>,
+    isLoaded: boolean,
+    isEval: boolean,
+  ): boolean {
     const { cache } = this;
-    const source = Buffer.from(r.str(), 'latin1');
     const sha = hash('sha1', source);
     if (isEval) cache.put(source, false, sha, []);
-    return this.adopt(peer, { sha, source }, isLoaded, readStamps(r)) || isEval;
+    return this.adopt(peer, { sha, source }, isLoaded, stamps) || isEval;
   }
 
   /** Caches a script with a peer's stamps. Returns false if all of them are flushed. */
@@ -201,10 +192,7 @@ export class ScriptExchange {
     this.cache.flush(own);
     if (this.awaitsLinks) await this.waitForLinks();
     const reports = new Map<Peer, Stamps>();
-    const ask = async (peer: Peer) => {
-      const r = await rpc.call(peer, FORGET_SCRIPTS, () => {}, ANSWER_MS);
-      reports.set(peer, readStamps(r));
-    };
+    const ask = async (peer: Peer) => reports.set(peer, await rpc.call(peer, FORGET_SCRIPTS, null, ANSWER_MS));
     await Promise.allSettled(this.peers().map(ask));
     // A loader's own report counts. Its further loads have followed the flush, for example in the same transaction.
     const all = [own, ...reports.values()];
@@ -212,8 +200,8 @@ export class ScriptExchange {
     const floors = latestOf([...history.floors, ...reported]);
     this.cache.flush(floors);
     this.spreadFloors();
-    const fill = (w: ByteWriter) => writeOffer(w, { floors, scripts: [], isComplete: false });
-    await Promise.allSettled([...reports.keys()].map((peer) => rpc.call(peer, OFFER_SCRIPTS, fill, ANSWER_MS)));
+    const offer = { floors, scripts: [], isComplete: false };
+    await Promise.allSettled([...reports.keys()].map((peer) => rpc.call(peer, OFFER_SCRIPTS, offer, ANSWER_MS)));
   }
 
   /** Returns the loads that this node has seen, beginning with its own. */
@@ -224,7 +212,7 @@ export class ScriptExchange {
 
   private spreadFloors(): void {
     this.offers.offerAll();
-    const stored = encode((w) => writeStamps(w, this.cache.history.floors));
+    const stored = encode((w) => loadStamps.write(w, this.cache.history.floors));
     // A flush works without a disk too. After a restart, this node then has the floors only from its peers.
     this.engine?.setMeta(FLOORS_KEY, stored).catch(() => {});
   }

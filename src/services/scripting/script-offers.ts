@@ -4,11 +4,11 @@
  * An *offer* lists scripts by their SHA1 and stamps. The peer fetches the sources that it lacks before it responds
  * (`script-exchange.ts`), and has one offer at a time, so the size of an offer limits the bytes in flight.
  */
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { OFFER_SCRIPTS, type Rpc } from '../../cluster/bus/rpc.ts';
-import { readStamps, type Stamps, writeStamps } from './load-history.ts';
+import type { Rpc } from '../../cluster/bus/rpc.ts';
+import { OFFER_SCRIPTS } from '../../cluster/bus/rpc-types.ts';
+import type { Stamps } from './load-history.ts';
 import { bytesOf, type ScriptStore } from './script-store.ts';
 
 /** An offer ends with the script at which the memory of its scripts reaches this many bytes. */
@@ -23,24 +23,6 @@ export interface Offer {
   readonly scripts: readonly { readonly sha: string; readonly stamps: Stamps }[];
   /** True if the sender has now offered all the scripts that it had when the link came up. */
   readonly isComplete: boolean;
-}
-
-export function writeOffer(w: ByteWriter, { floors, scripts, isComplete }: Offer): void {
-  w.u8(Number(isComplete));
-  writeStamps(w, floors);
-  w.u53(scripts.length);
-  for (const { sha, stamps } of scripts) {
-    w.str(sha);
-    writeStamps(w, stamps);
-  }
-}
-
-export function readOffer(r: ByteReader): Offer {
-  const isComplete = r.u8() === 1;
-  const floors = readStamps(r);
-  const scripts = [];
-  for (let n = r.u53(); n > 0; n--) scripts.push({ sha: r.str(), stamps: readStamps(r) });
-  return { floors, scripts, isComplete };
 }
 
 /** What a peer has yet to be offered over its present link. */
@@ -110,7 +92,7 @@ export class ScriptOffers {
       while (this.backlogs.get(peer) === backlog) {
         const offer = (backlog.unconfirmed ??= this.takeOffer(backlog));
         if (offer === null) return;
-        await this.rpc.call(peer, OFFER_SCRIPTS, (w) => writeOffer(w, offer), OFFER_MS);
+        await this.rpc.call(peer, OFFER_SCRIPTS, offer, OFFER_MS);
         backlog.unconfirmed = null;
       }
     } catch {

@@ -11,7 +11,7 @@ import { hash } from 'node:crypto';
 import { errorFromText } from '../../base/error-codes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
-import { ASK_KILL } from '../../cluster/bus/rpc.ts';
+import { ASK_KILL } from '../../cluster/bus/rpc-types.ts';
 import type { Client, Progress } from '../../connection/client.ts';
 import type { Clock, Random } from '../../ports/clock.ts';
 import type { Script, ScriptHost, ScriptVM } from '../../ports/script-vm.ts';
@@ -191,9 +191,8 @@ export class Scripts {
     let refusal = NOT_BUSY;
     const timeoutMs = busyAfterMs + SCRIPT_OVERRUN_MS;
     const asked = this.exchange!.peers().map(async (peer) => {
-      const r = await this.cluster!.rpc.call(peer, ASK_KILL, (w) => w.u8(Number(isFunction)), timeoutMs);
-      if (r.done) return;
-      const why = r.str();
+      const why = await this.cluster!.rpc.call(peer, ASK_KILL, isFunction, timeoutMs);
+      if (why === null) return;
       if (why !== NOT_BUSY.message) refusal = errorFromText(why);
       throw refusal;
     });
@@ -219,12 +218,13 @@ export class Scripts {
   // ------------------------------------------------------------------ other nodes
 
   private answerPeers({ rpc }: ClusterView): void {
-    rpc.on(ASK_KILL, (_, r, w) => {
+    rpc.on(ASK_KILL, (_, isFunction) => {
       try {
-        this.kill(r.u8() === 1);
+        this.kill(isFunction);
+        return null;
       } catch (error) {
         if (!(error instanceof ReplyError)) throw error;
-        w.str(error.message);
+        return error.message;
       }
     });
   }

@@ -8,9 +8,10 @@ import { withAllowance } from '../../base/budget.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { EXPELLED, longReply, ReplyError, RetryableError } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_SEARCH } from '../../cluster/bus/rpc.ts';
+import { ASK_SEARCH } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
+import { sleep } from '../../ports/clock.ts';
 import { bytesOf } from '../../search/core/values.ts';
 import { BUILDING, type Indexer } from '../../search/index/indexer.ts';
 import { askLeaseHolders } from '../keyspace/peer-barrier.ts';
@@ -74,7 +75,7 @@ export class Scatter {
     this.cluster = cluster;
     this.shares = cluster && new Shares(cluster, deps.store);
     this.searches = searches;
-    cluster?.rpc.on(ASK_SEARCH, (peer, r, w) => this.onQuestion(peer, r, w));
+    cluster?.rpc.onByHand(ASK_SEARCH, (peer, r, w) => this.onQuestion(peer, r, w));
   }
 
   /** True if this node answers for all keys by itself. */
@@ -99,7 +100,7 @@ export class Scatter {
         if (this.shares?.reachesHomes(this.deps.config.num('cluster-r')) ?? true) heardAt = now;
         if (this.isStopped || now - began > BUILD_TIMEOUT_MS || now - heardAt > NODES_TIMEOUT_MS) throw error;
       }
-      await new Promise<void>((resolve) => this.deps.timers.after(REST_MS, resolve));
+      await sleep(this.deps.timers, REST_MS);
     }
   }
 

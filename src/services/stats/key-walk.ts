@@ -8,7 +8,7 @@
 
 import { tunable } from '../../base/tunable.ts';
 import type { SpreadState } from '../../crdt/state/encoding.ts';
-import type { BasicPorts } from '../../ports/clock.ts';
+import { type BasicPorts, sleep } from '../../ports/clock.ts';
 import type { KeyRow } from '../../ports/engine.ts';
 import { firstPositionOfSlot } from '../../ring/position.ts';
 import { SLOTS } from '../../ring/slots.ts';
@@ -91,7 +91,7 @@ export abstract class KeyWalk {
   private async rest(): Promise<boolean> {
     const { clock, timers } = this.deps;
     if (clock.monotonic() >= this.restAt) {
-      await new Promise<void>((done) => timers.after(SLICE_MS, done));
+      await sleep(timers, SLICE_MS);
       this.restAt = clock.monotonic() + SLICE_MS;
     }
     return clock.monotonic() < this.until;

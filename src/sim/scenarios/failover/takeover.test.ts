@@ -3,7 +3,8 @@
 
 import assert from 'node:assert/strict';
 import { breaks } from '../../../base/planted-bugs.ts';
-import { CallError, TELL_TAKEOVER } from '../../../cluster/bus/rpc.ts';
+import { CallError } from '../../../cluster/bus/rpc.ts';
+import { TELL_TAKEOVER } from '../../../cluster/bus/rpc-types.ts';
 import { STEPS } from '../../../cluster/readiness/takeover.ts';
 import { type Machine, SimCluster } from '../../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../../effort.ts';

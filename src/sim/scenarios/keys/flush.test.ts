@@ -1,7 +1,6 @@
 // @isolation simulated
 /** A flush while the cluster is written to: nothing of what was there before is seen again, and all replicas agree. */
 import assert from 'node:assert/strict';
-import { ByteReader, ByteWriter } from '../../../base/bytes.ts';
 import { COUNTS_PER_MS } from '../../../causality/clock.ts';
 import { longTest, test } from '../../effort.ts';
 import { Scene } from '../../scene.ts';
@@ -95,12 +94,8 @@ test('what is written behind a flush stays, though that has to wait for rows and
   await s.play(async () => {
     const { store, flushes } = s.cluster.machines[0].server!;
     const { keys } = store;
-    const w = new ByteWriter(16);
-    w.varint(1);
-    w.u8(0);
-    w.u53(keys.clock.next() + 5000 * COUNTS_PER_MS);
-    w.str('');
-    const taken = flushes.onFloors('another', new ByteReader(w.toBuffer()));
+    const floor = keys.clock.next() + 5000 * COUNTS_PER_MS;
+    const taken = flushes.onFloors('another', { databases: [{ index: 0, floor }], by: '' });
     const { db, key, slot } = store.placeOf(keys.databases[0], 'r1');
     keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, 'new', 0);
     await taken;

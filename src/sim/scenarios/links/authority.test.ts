@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { ByteWriter } from '../../../base/bytes.ts';
 import * as m from '../../../cluster/bus/messages.ts';
-import * as rpc from '../../../cluster/bus/rpc.ts';
+import * as rpc from '../../../cluster/bus/rpc-types.ts';
 import { Gossip } from '../../../cluster/membership/gossip.ts';
 import { Ring } from '../../../cluster/membership/ring-state.ts';
 import { claim } from '../../../ring/claim.ts';
@@ -27,7 +27,7 @@ interface Stage {
 interface Message {
   kind: number;
   /** For a CALL. */
-  question?: number;
+  question?: rpc.RpcType;
   write(w: ByteWriter, stage: Stage): void;
   hasEffect(stage: Stage): boolean;
 }
@@ -47,7 +47,7 @@ const tombstoneOf = ({ target: { server } }: Stage) => {
 const isReaped = (stage: Stage) => tombstoneOf(stage).hash === 0;
 
 const MESSAGES: Record<string, Message> = {
-  FLOORS: { kind: m.FLOORS, write: floors, hasEffect: isEmpty },
+  FLOORS: { kind: m.FLOORS.kind, write: floors, hasEffect: isEmpty },
   FLUSH: { kind: m.CALL, question: rpc.ASK_FLUSH, write: floors, hasEffect: isEmpty },
   TELL_FUNCTIONS: {
     kind: m.CALL,
@@ -129,7 +129,7 @@ async function send(stage: Stage, from: Pod, message: Message): Promise<boolean>
   const w = new ByteWriter();
   if (message.question !== undefined) {
     w.u53(2 ** 40);
-    w.u8(message.question);
+    w.u8(message.question.kind);
   }
   message.write(w, stage);
   assert.ok(link()!.send(message.kind, w.buf, 0, w.pos));

@@ -15,7 +15,7 @@ const REAPED_MS = 90_000;
  */
 async function leaves(s: Scene, leaver: Machine, at: Machine, unreached: Machine): Promise<void> {
   const { membership } = s.parts(at);
-  s.parts(leaver).membership.leave();
+  s.parts(leaver).membership.requests.leave();
   await s.until('it is known to leave', () => membership.isLeaving(leaver.server!.nodeId));
   s.cut(leaver, unreached);
   assert.ok(membership.planner.plan() !== null && membership.planner.commit([]) !== null);

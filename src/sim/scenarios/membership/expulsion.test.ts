@@ -178,7 +178,7 @@ longTest(
         const { nodeId } = gone.server!;
         s.cluster.kill(gone);
         gone.member = leaver.member = false;
-        s.parts(leaver).membership.leave();
+        s.parts(leaver).membership.requests.leave();
         await s.sleep(3000);
         const plans: [Machine, string[]][] = [
           [one, [nodeId]],

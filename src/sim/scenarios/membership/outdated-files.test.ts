@@ -124,7 +124,7 @@ longTest('a node stays out on files from the time when it was a replica of the d
     const old = node.disk.snapshot();
     node.directives = [['cluster-auto-join', 'no']];
     node.member = false;
-    s.parts(node).membership.leave();
+    s.parts(node).membership.requests.leave();
     await s.sleep(1000);
     for (const step of ['PLAN', 'COMMIT']) await s.call(s.cluster.members[0], 'DYNAMO', step);
     await s.until('the node has handed the key over', () => !s.has(node, 'gone'));
