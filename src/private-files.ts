@@ -14,7 +14,7 @@ import { type IncludedFile, parseArguments, parseConfigText, type Setting } from
 import { fileBytes } from './config/file-text.ts';
 import { imageArguments } from './config/image-variables.ts';
 import { filesOf } from './platform/os/file-patterns.ts';
-import { type LentFiles, stampOf } from './platform/os/lent-files.ts';
+import { fingerprintOf, type LentFiles } from './platform/os/lent-files.ts';
 
 const TLS_FILES = ['tls-cert-file', 'tls-key-file', 'tls-ca-cert-file'];
 /** The most symbolic links in one path, as in Linux. */
@@ -68,7 +68,8 @@ function take(file: string): Buffer | null {
   if (!stat.isFile() || mayWrite) return null;
   const isReadable = asServer(() => fs.readFileSync(file)) !== null;
   const content = fs.readFileSync(real);
-  if (!isReadable) lent.files[path.resolve(file)] = { content: content.toString('base64'), stamp: stampOf(stat) };
+  if (!isReadable)
+    lent.files[path.resolve(file)] = { content: content.toString('base64'), fingerprint: fingerprintOf(stat) };
   return content;
 }
 

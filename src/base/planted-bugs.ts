@@ -111,8 +111,10 @@ export const breaks = {
   /** A node that has started or stalled coordinates all its partitions at once, without warming up. */
   takesOverAtOnce: false,
   /** The commands of a session go on after a change of routes, without a renewal. */
-  skipsRenewal: false,
-  /** A report counts as proof that a session's command has not run, although its records do not reach back far enough. */
+  skipsValidation: false,
+  /**
+   * A report counts as proof that a session's command has not run, although its records do not reach back far enough.
+   */
   ignoresReach: false,
   /** A session's client is told the reply of a write that only one replica has accepted. */
   trustsOneReplica: false,

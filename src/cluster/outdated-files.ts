@@ -2,10 +2,10 @@
  * Keeps a node out of its cluster if it has started on files from before a deletion whose tombstone is collected, such
  * as a snapshot or a backup. Nothing could stop such files from bringing the deleted key back.
  *
- * A node that takes part in a collection, or hands keys off, saves a *stamp* in its files: a time up to which they have
- * all deletions. It then tells its peers which stamp its files must have from now on. A stamp never falls, and is on
- * disk before a peer demands it, so only files that were rolled back can lack it, whatever the clocks say. No tombstone
- * is removed before the demand is on the disk of a second node (`repair/tombstone-gc.ts`).
+ * A node that takes part in a collection, or hands keys off, saves a *watermark* in its files: a time up to which they
+ * have all deletions. It then tells its peers which watermark its files must have from now on. A watermark never falls,
+ * and is on disk before a peer demands it, so only files that were rolled back can lack it, whatever the clocks say. No
+ * tombstone is removed before the demand is on the disk of a second node (`repair/tombstone-gc.ts`).
  *
  * The demands are saved, and are passed on over each new link, also to other sites. They hold only for the cluster id
  * with which they were saved, so a cluster that `gramme restore` has made accepts files of different moments.
@@ -13,7 +13,7 @@
 
 import type { Timer } from '../ports/clock.ts';
 import type { Link } from './bus/link.ts';
-import { STAMPS, sendMessage } from './bus/messages.ts';
+import { sendMessage, WATERMARKS } from './bus/messages.ts';
 import type { Peers } from './bus/peers.ts';
 import type { ClusterDeps } from './cluster-deps.ts';
 import type { Contact } from './contact.ts';
@@ -45,9 +45,9 @@ const SAVE_MS = 2000;
 export type Demands = Iterable<[string, number]>;
 
 export class OutdatedFiles {
-  /** For each node, the lowest stamp that its files may have, in ms since 1970. */
+  /** For each node, the lowest watermark that its files may have, in ms since 1970. */
   readonly demands: Map<string, number>;
-  /** If the next save must raise the stamp: the age in ms up to which earlier files remain acceptable. */
+  /** If the next save must raise the watermark: the age in ms up to which earlier files remain acceptable. */
   private allowedAgeMs: number | null = null;
   /** The earliest time of the next raise, and the time of the next save, in monotonic ms. */
   private nextRaise = 0;
@@ -62,7 +62,7 @@ export class OutdatedFiles {
     this.deps = deps;
     const { clusterId, demands } = deps.store.identity;
     this.demands = new Map(demands?.clusterId === clusterId ? demands.stamps : []);
-    cluster.messages.on(STAMPS, (_, demands, link) => this.onDemands(new Map(demands), link));
+    cluster.messages.on(WATERMARKS, (_, demands, link) => this.onDemands(new Map(demands), link));
     cluster.events.linkUp.add(({ link }) => send(link, this.demands));
   }
 
@@ -73,8 +73,8 @@ export class OutdatedFiles {
   }
 
   /**
-   * Resolves when a requested stamp is saved and announced, and the demands that this node has heard are saved. Rejects
-   * if they may not be on disk, so that the caller refuses its round of collection.
+   * Resolves when a requested watermark is saved and announced, and the demands that this node has heard are saved.
+   * Rejects if they may not be on disk, so that the caller refuses its round of collection.
    */
   async saveNow(): Promise<void> {
     if (this.saveAt === Number.NEGATIVE_INFINITY) throw new Error('this node is stopping, and saves no more stamps');
@@ -84,8 +84,8 @@ export class OutdatedFiles {
     if (this.failedSaves > failedSaves) throw new Error('this node could not save the stamps, so the tombstones stay');
   }
 
-  /** Raises the stamp soon. Files that are at most `allowedAgeMs` older may remain acceptable. */
-  raiseStamp(allowedAgeMs: number): void {
+  /** Raises the watermark soon. Files that are at most `allowedAgeMs` older may remain acceptable. */
+  raiseWatermark(allowedAgeMs: number): void {
     if (allowedAgeMs > 0 && this.demands.get(this.cluster.self)! > this.deps.clock.now() - allowedAgeMs) return;
     this.allowedAgeMs = Math.min(allowedAgeMs, this.allowedAgeMs ?? allowedAgeMs);
     this.saveBy(this.nextRaise);
@@ -112,16 +112,16 @@ export class OutdatedFiles {
       if (allowedAgeMs === null) return store.changeIdentity({ demands });
       // A node gets no deletions for the keys that it holds for other nodes.
       const heardUpTo = repair.strayPartitions + hints.count > 0 ? 0 : contact.exchangedUpTo;
-      const stamp = Math.floor(Math.max(store.identity.stamp + 1, heardUpTo));
-      const demand = Math.min(stamp, Math.floor(clock.now() - allowedAgeMs + SAVE_MS));
-      await store.changeIdentity({ stamp, demands });
+      const watermark = Math.floor(Math.max(store.identity.stamp + 1, heardUpTo));
+      const demand = Math.min(watermark, Math.floor(clock.now() - allowedAgeMs + SAVE_MS));
+      await store.changeIdentity({ stamp: watermark, demands });
       this.demands.set(self, Math.max(demand, this.demands.get(self) ?? 0));
       const all = [...peers.byId.values(), ...otherSites.voters().map(({ peer }) => peer)];
       for (const { link } of all) send(link, [[self, demand]]);
     };
     membership.storage.inTurn('the identity', () =>
       write().catch((error) => {
-        // The save stays due, together with its raise of the stamp.
+        // The save stays due, together with its raise of the watermark.
         this.failedSaves++;
         if (allowedAgeMs !== null) this.allowedAgeMs = Math.min(allowedAgeMs, this.allowedAgeMs ?? allowedAgeMs);
         this.saveBy(clock.monotonic() + SAVE_MS);
@@ -138,14 +138,14 @@ export class OutdatedFiles {
       this.demands.clear();
       this.saveBy(0);
     }
-    if (!this.isOutdated(link.nodeId, link.hello.standing!.stamp)) return true;
+    if (!this.isOutdated(link.nodeId, link.hello.standing!.watermark)) return true;
     send(link, this.demands);
     return false;
   }
 
-  /** Returns true if the node's files lack the stamp that is demanded. */
-  isOutdated(id: string, stamp: number): boolean {
-    return stamp < (this.demands.get(id) ?? 0);
+  /** Returns true if the node's files lack the watermark that is demanded. */
+  isOutdated(id: string, watermark: number): boolean {
+    return watermark < (this.demands.get(id) ?? 0);
   }
 
   /** Adopts the demands of a peer or another site, and keeps this node out if its own files are outdated. */
@@ -162,12 +162,12 @@ export class OutdatedFiles {
 
   private onDemands(demands: Map<string, number>, link: Link): void {
     this.learn(demands);
-    // If the stamp has risen during the handshake, the peer has refused good files, and a new link mends that.
-    if ((demands.get(this.cluster.self) ?? 0) > link.own.standing!.stamp) link.destroy();
+    // If the watermark has risen during the handshake, the peer has refused good files, and a new link mends that.
+    if ((demands.get(this.cluster.self) ?? 0) > link.own.standing!.watermark) link.destroy();
   }
 }
 
 function send(link: Link | null, demands: Demands): void {
   const list = [...demands];
-  if (list.length > 0) sendMessage(link, STAMPS, list);
+  if (list.length > 0) sendMessage(link, WATERMARKS, list);
 }

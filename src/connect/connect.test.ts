@@ -9,7 +9,7 @@ import type { CircuitOptions } from './core/front.ts';
 import { RequestQueue } from './core/request-queue.ts';
 import { RequestReader } from './core/request-reader.ts';
 import { MAX_SCRIPT_BYTES, Scripts } from './core/scripts.ts';
-import { isGood, type Known, preferredOf, type Report, verdictOn } from './health/verdicts.ts';
+import { healthOf, isGood, type Known, preferredOf, type Report } from './health/host-health.ts';
 import { encode } from './wire/values.ts';
 
 test('entries are names, addresses and URLs, and a URL speaks for all of them', () => {
@@ -103,7 +103,7 @@ test('a node is left by its own report, by that of a witness with a majority, or
     [host('a', {}, { report: null }), host('b', { stopping: ['a'] }), 'stopping'],
   ];
   for (const [i, [own, other, verdict]] of cases.entries())
-    assert.equal(verdictOn([own, other], own, 6000), verdict, `case ${i}`);
+    assert.equal(healthOf([own, other], own, 6000), verdict, `case ${i}`);
   assert.equal(isGood([cases[6][0], cases[6][1]], cases[6][0]), false);
 });
 

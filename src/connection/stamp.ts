@@ -1,6 +1,6 @@
 /**
- * Names the commands of a *session*: a connection on which the client and its node, the session's *home*, both count the
- * requests. After a failure the client asks another node what has become of them (docs/internals/SESSIONS.md).
+ * Names the commands of a *session*: a connection on which the client and its node, the session's *gateway*, both count
+ * the requests. After a failure the client asks another node what has become of them (docs/internals/SESSIONS.md).
  */
 
 /** A longer reply is not recorded, which leaves its command in doubt. */
@@ -19,9 +19,9 @@ export const [NO_KEYS, GROUP_KEYS, ALL_KEYS, EVERYTHING] = [0, 1, 2, 3];
 /** Returns the name by which a session's messages are known on all nodes. */
 export const sessionName = (tag: number, serial: number) => `${tag.toString(36)}.${serial.toString(36)}`;
 
-/** A session as its home knows it. */
+/** A session as its gateway knows it. */
 export class Session {
-  /** A random number of the home's process, and the session's number in that process, from 1 on. */
+  /** A random number of the gateway's process, and the session's number in that process, from 1 on. */
   readonly tag: number;
   readonly serial: number;
   /** In monotonic ms. `closedAt` is infinite while the session has its connection. */
@@ -29,7 +29,7 @@ export class Session {
   closedAt = Number.POSITIVE_INFINITY;
   readonly name: string;
   readonly coverage: number;
-  /** The number of requests that the home has begun. */
+  /** The number of requests that the gateway has begun. */
   count = 0;
   isFenced = false;
   /** The marks of the last write outside of a group, and of the last one that leaves no record. */
@@ -59,9 +59,9 @@ export class Stamp {
   readonly tag: number;
   readonly serial: number;
   readonly mark: number;
-  /** Null on any other node than the home. */
-  readonly home: Session | null;
-  /** True if a missing record will count as proof that the command has had no effect. The home decides that. */
+  /** Null on any other node than the gateway. */
+  readonly session: Session | null;
+  /** True if a missing record will count as proof that the command has had no effect. The gateway decides that. */
   isCovered: boolean;
   /** True for one part of a command that was split by key. The reply of a part is not that of the command. */
   isPart = false;
@@ -72,20 +72,20 @@ export class Stamp {
   /** The number of messages that the command has published. */
   published = 0;
 
-  constructor(tag: number, serial: number, mark: number, home: Session | null) {
+  constructor(tag: number, serial: number, mark: number, session: Session | null) {
     this.tag = tag;
     this.serial = serial;
     this.mark = mark;
-    this.home = home;
-    this.isCovered = home === null;
+    this.session = session;
+    this.isCovered = session === null;
   }
 
   forPart(): Stamp {
-    return Object.assign(new Stamp(this.tag, this.serial, this.mark, this.home), { isCovered: true, isPart: true });
+    return Object.assign(new Stamp(this.tag, this.serial, this.mark, this.session), { isCovered: true, isPart: true });
   }
 
   forPutBack(): Stamp {
-    return new Stamp(this.tag, this.serial, this.mark + 1, this.home);
+    return new Stamp(this.tag, this.serial, this.mark + 1, this.session);
   }
 
   get isPutBack(): boolean {
@@ -102,8 +102,8 @@ export class Stamp {
 export const isNothing = (buf: Buffer, at = 0) => /^([*$]-1|_)\r\n/.test(buf.toString('latin1', at, at + 5));
 
 /**
- * Returns the stamp under which a command's run is recorded, or null. All attempts of a blocking command share one stamp,
- * so only the attempt that has found something is recorded.
+ * Returns the stamp under which a command's run is recorded, or null. All attempts of a blocking command share one
+ * stamp, so only the attempt that has found something is recorded.
  * @param at where the command's reply begins
  */
 export function recordedStamp(stamp: Stamp | null, blocks: boolean, buf: Buffer, at: number): Stamp | null {

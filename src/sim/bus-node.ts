@@ -34,7 +34,7 @@ export class BusNode {
 
   constructor(i: number, { hi, ...options }: Ports & BusNodeOptions) {
     this.id = idOf(i);
-    this.hello = { nodeId: this.id, clusterId: '', session: 1, run: 0, bus: '', client: `client:${i}`, ...hi };
+    this.hello = { nodeId: this.id, clusterId: '', generation: 1, run: 0, bus: '', client: `client:${i}`, ...hi };
     this.bus = new Bus({ log: this.log, hello: () => this.hello, secret: 'sesame', tls: null, ...options });
     this.bus.start(this.listener);
   }

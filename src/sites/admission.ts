@@ -10,8 +10,8 @@
  *
  * Each end decides for itself, and saves the other site in its list before it accepts any data from that site. A site
  * that is already in the list skips these checks, but is refused if it has been forgotten, has taken a flush that
- * another site made after it was forgotten, or runs on outdated files (`cluster/outdated-files.ts`). A new node of such a
- * site is linked only after an earlier member has named it.
+ * another site made after it was forgotten, or runs on outdated files (`cluster/outdated-files.ts`). A new node of such
+ * a site is linked only after an earlier member has named it.
  */
 
 import { hash52 } from '../base/hash.ts';
@@ -36,9 +36,9 @@ interface SiteFacts {
   readonly partitions: number;
   /** The hash of the site's `linearizable-keys`, which affects the slots of keys. */
   readonly groups: number;
-  /** The site's list of sites, the stamp of the node's files, and the stamps that it demands. */
+  /** The site's list of sites, the watermark of the node's files, and the watermarks that it demands. */
   readonly known: readonly SiteEntry[];
-  readonly stamp: number;
+  readonly watermark: number;
   readonly demands: Demands;
   /** The internal index of the database for each number that clients `SELECT`. `SWAPDB` changes this mapping. */
   readonly databases: readonly number[];
@@ -107,7 +107,7 @@ export class SiteAdmission {
       partitions: store.keys.partitions,
       groups: store.keys.groups.hash,
       known: [...this.list.all],
-      stamp: store.identity.stamp,
+      watermark: store.identity.stamp,
       demands: cluster.outdatedFiles.demands,
       databases: store.keys.databasesByNumber.map((db) => db.index),
       definitions: server
@@ -143,7 +143,7 @@ export class SiteAdmission {
       if (list.get(own.entry.id)?.isForgotten) throw new Error(whyNotAgain(list.get(own.entry.id)!, own)!);
       const barred = list.whyBarred(entry.floors, store.keys.databases);
       if (barred !== null) throw new Error(`site ${siteNameOf(entry)} must be forgotten and emptied, since ${barred}`);
-      if (known && cluster.outdatedFiles.isOutdated(theirs.nodeId, theirs.stamp))
+      if (known && cluster.outdatedFiles.isOutdated(theirs.nodeId, theirs.watermark))
         throw new Error(`a node of site ${siteNameOf(known)} runs on an outdated copy of its files`);
       const why =
         whyUnfit(own, theirs) ??
@@ -176,8 +176,8 @@ export class SiteAdmission {
   }
 
   /**
-   * Refuses a node that has joined its site unseen, because it may have got its keys from outdated files. A member whose
-   * files can be checked must link first, and name the node in its list of sites.
+   * Refuses a node that has joined its site unseen, because it may have got its keys from outdated files. A member
+   * whose files can be checked must link first, and name the node in its list of sites.
    *
    * A leaving node is missing from that list, but asks for a link only while it still serves partitions. It is accepted
    * if it serves them under the layout that a checked member has reported.

@@ -17,7 +17,7 @@ import {
   varint,
 } from '../base/codec.ts';
 import { BYTE_DATABASES } from '../base/limits.ts';
-import { message, STAMPS } from '../cluster/bus/messages.ts';
+import { message, WATERMARKS } from '../cluster/bus/messages.ts';
 import { ASK_TOMBSTONES, DROP_TOMBSTONES, rpc, tombstones } from '../cluster/bus/rpc-types.ts';
 import { readField } from '../ring/layout.ts';
 import { MAX_ORIGINS } from '../store/identity.ts';
@@ -41,8 +41,8 @@ const firstFacts = {
 const lastFacts = {
   groups: u53,
   known: { write: writeEntries, read: readEntries },
-  stamp: u53,
-  demands: STAMPS.payload,
+  watermark: u53,
+  demands: WATERMARKS.payload,
 };
 
 /** Reports which partitions the sender coordinates, and up to which time the receiver's site has its writes. */

@@ -60,7 +60,7 @@ export class SiteBus {
 
   constructor(deps: SiteDeps) {
     const { cluster, store, clock, log, options } = deps;
-    const { nodeId, actor, session } = store.identity;
+    const { nodeId, actor, session: generation } = store.identity;
     const { uncommitted, trees } = cluster;
     this.deps = deps;
     this.address = new OwnAddress(options.address, options.seeds);
@@ -69,7 +69,7 @@ export class SiteBus {
     const name = createHash('sha1').update(`${nodeId} ${actor}`).digest('hex');
     const bus = (this.bus = new Bus({
       ...deps,
-      hello: (local) => ({ nodeId: name, clusterId: SITE_BUS, session, ...this.address.at(local) }),
+      hello: (local) => ({ nodeId: name, clusterId: SITE_BUS, generation, ...this.address.at(local) }),
       ...forSites(cluster.options),
       tls: options.tls,
     }));
@@ -88,7 +88,7 @@ export class SiteBus {
       stateTransfer,
       uncommitted,
     }));
-    const limits = { callMs: SITE_TIMEOUT_MS, sessionMs: SITE_TIMEOUT_MS };
+    const limits = { callMs: SITE_TIMEOUT_MS, comparisonMs: SITE_TIMEOUT_MS };
     const isWithheld = () => !cluster.readGrants.admitsWrite();
     this.exchange = new MerkleExchange(
       { store, trees, clock, rpc, stateTransfer, fetcher, passOn, isWithheld, showsOnlyStored: true },
@@ -102,7 +102,7 @@ export class SiteBus {
     messages.onAsync(m.FETCH, (peer, r) => fetcher.onFetch(peer, r));
     messages.on(m.FETCHED, (peer, r) => fetcher.onFetched(peer, r));
     messages.onAsync(m.STATES, (peer, r) => stateTransfer.receiver.onStates(peer, r.buf, r.pos, r.end));
-    messages.on(m.STAMPS, (_, demands) => cluster.outdatedFiles.learn(new Map(demands)));
+    messages.on(m.WATERMARKS, (_, demands) => cluster.outdatedFiles.learn(new Map(demands)));
     messages.on(m.STATES_TAKEN, (peer, r) => stateTransfer.onStatesTaken(peer, r));
     bus.start({
       ...IGNORE_BUS_EVENTS,

@@ -36,12 +36,15 @@ export interface Charter {
 export interface Identity extends Charter {
   nodeId: string;
   actor: string;
+  /** The node's *generation*, which grows with each start. The field has the name under which it is stored. */
   session: number;
   /** A lower bound for the timestamps of the data on this node. */
   since: number;
-  /** The time up to which the files have all deletions, in ms since 1970 (`cluster/outdated-files`). */
+  /**
+   * The *watermark*: the time up to which the files have all deletions, in ms since 1970 (`cluster/outdated-files`).
+   */
   stamp: number;
-  /** By node id, the lowest stamp that the node's files may have. */
+  /** By node id, the lowest watermark that the node's files may have. */
   demands?: { clusterId: string; stamps: [string, number][] };
   /** The `cluster-seeds` that the node had when it was restored, or when it joined. */
   seeds: string;
@@ -96,7 +99,7 @@ export async function originalNodeId(engine: Engine): Promise<string | null> {
 }
 
 /**
- * Loads or creates the identity at startup, increments its session number, and saves it.
+ * Loads or creates the identity at startup, increments its generation, and saves it.
  * @param seeds the configured seeds as one string, or null for a node without peers
  */
 export async function openIdentity(

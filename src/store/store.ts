@@ -500,12 +500,12 @@ export class Store {
   }
 
   /**
-   * Takes a new actor ID, so that no dot is used twice. This is needed when peers know a later session of this node:
+   * Takes a new actor ID, so that no dot is used twice. This is needed when peers know a later generation of this node:
    * then its disk is outdated, or a copy of it runs elsewhere. Earlier writes keep their actor.
    */
-  async renewActor(session: number): Promise<void> {
+  async renewActor(generation: number): Promise<void> {
     const { identity } = this;
-    identity.session = Math.max(identity.session, session) + 1;
+    identity.session = Math.max(identity.session, generation) + 1;
     identity.actor = this.options.random.bytes(ACTOR_BYTES).toString('hex');
     this.keys.actor = actorOf(identity.actor);
     this.keys.chainStart = this.hlc.current();

@@ -103,7 +103,7 @@ class Choppy implements Transport {
 }
 
 test('a link comes up at both ends, and each knows the other', async () => {
-  const [a, b] = [await node(1), await node(2, { hi: { clusterId: 'c1', session: 7 } })];
+  const [a, b] = [await node(1), await node(2, { hi: { clusterId: 'c1', generation: 7 } })];
   a.bus.dialer.want(b.address);
   a.bus.dialer.want(b.address);
   await linked(a, b);

@@ -341,10 +341,10 @@ for (const [i, j] of [
     await linked(a, b);
     middle.blackhole();
     await b.bus.close();
-    const again = await node(j, { hi: { session: 2 } });
+    const again = await node(j, { hi: { generation: 2 } });
     const started = time.monotonic();
     again.bus.dialer.want(middle.address);
-    await soon('replaced', () => a.bus.link(b.id)?.hello.session === 2);
+    await soon('replaced', () => a.bus.link(b.id)?.hello.generation === 2);
     assert.ok(time.monotonic() - started < CHALLENGE_MS + 1000);
     assert.deepEqual(a.events, [`up ${j}`, `down ${j}`, `up ${j}`]);
     middle.destroy();
@@ -356,7 +356,7 @@ for (const [i, j] of [
     const b = await node(j);
     b.bus.dialer.want(a.address);
     await linked(a, b);
-    const copy = await node(j, { hi: { session: 2 } });
+    const copy = await node(j, { hi: { generation: 2 } });
     const twins: string[] = [];
     copy.listener.onTwin = (address) => twins.push(address);
     copy.bus.dialer.want(a.address);
@@ -615,7 +615,7 @@ test('a node that is told its own words back is not convinced', async () => {
     raw.frames.push = (...frames) => {
       for (const f of frames) {
         if (f.kind === KIND_HELLO) {
-          const hello = { nodeId: idOf(9), clusterId: '', session: 1, run: 0, bus: '', client: '' };
+          const hello = { nodeId: idOf(9), clusterId: '', generation: 1, run: 0, bus: '', client: '' };
           raw.frame(
             KIND_HELLO,
             encodeHello([BUS_VERSION, BUS_VERSION], Buffer.from(f.payload.subarray(12, 44)), hello),
@@ -631,7 +631,7 @@ test('a node that is told its own words back is not convinced', async () => {
   // A reflected nonce ends the connection before any proof is sent, so this acceptor uses a nonce of its own.
   const honest = await transport.listen({ host: '127.0.0.1', port: 0 }, (connection) => {
     const raw = new Raw(connection);
-    const hello = { nodeId: idOf(8), clusterId: '', session: 1, run: 0, bus: '', client: '' };
+    const hello = { nodeId: idOf(8), clusterId: '', generation: 1, run: 0, bus: '', client: '' };
     raw.frame(KIND_HELLO, encodeHello([BUS_VERSION, BUS_VERSION], random.bytes(32), hello));
     const timer = time.every(1, () => {
       const proof = raw.frames.find((f) => f.kind === KIND_PROOF);

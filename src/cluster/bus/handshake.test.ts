@@ -26,7 +26,7 @@ const idOf = (i: number) => i.toString(16).padStart(40, '0');
 const helloOf = (i: number, more: Partial<Hello> = {}): Hello => ({
   nodeId: idOf(i),
   clusterId: '',
-  session: i,
+  generation: i,
   run: i,
   bus: `10.0.0.${i}:17000`,
   client: `10.0.0.${i}:7000`,
@@ -171,7 +171,7 @@ test('what a later version adds to its hello is covered and otherwise left alone
     name: 'n:1',
     groups: 9,
     listStage: 3,
-    stamp: 11,
+    watermark: 11,
   } as const;
   const a = end('dial', 1, { hello: { standing } });
   const b = end('accept', 2);

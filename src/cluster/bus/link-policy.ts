@@ -53,8 +53,8 @@ export interface Standing {
    * if the node can't adopt another list (`ListChanges.stage`).
    */
   readonly listStage: number;
-  /** The stamp of the node's files (`cluster/outdated-files`). */
-  readonly stamp: number;
+  /** The watermark of the node's files (`cluster/outdated-files`). */
+  readonly watermark: number;
 }
 
 const MAX_SEED_HASHES = 4;
@@ -69,7 +69,7 @@ export function encodeStanding(w: ByteWriter, s: Standing): void {
   w.str(s.name.slice(-MAX_MEMBER_FIELD_CHARS));
   w.u53(s.groups);
   w.varint(s.listStage);
-  w.u53(s.stamp);
+  w.u53(s.watermark);
 }
 
 export function decodeStanding(r: ByteReader): Standing {
@@ -85,7 +85,7 @@ export function decodeStanding(r: ByteReader): Standing {
     name: readField(r),
     groups: r.u53(),
     listStage: r.varint(),
-    stamp: r.u53(),
+    watermark: r.u53(),
   };
 }
 

@@ -235,7 +235,8 @@ export class LinkSetup {
       return true;
     }
     const linked = this.bus.linksByNode.get(peer.nodeId);
-    if (linked === undefined || linked.hello.session !== peer.session || linked.hello.run !== peer.run) return false;
+    if (linked === undefined || linked.hello.generation !== peer.generation || linked.hello.run !== peer.run)
+      return false;
     want.nodeId = peer.nodeId;
     this.bus.end(wire);
     return true;
@@ -257,7 +258,7 @@ export class LinkSetup {
     const old = this.bus.linksByNode.get(peer.nodeId);
     if (old !== undefined && this.isTwin(old, wire)) return;
     if (this.ownId > peer.nodeId) return;
-    if (old === undefined || peer.session > old.hello.session) this.confirm(wire);
+    if (old === undefined || peer.generation > old.hello.generation) this.confirm(wire);
     else this.challenge(old, wire);
   }
 

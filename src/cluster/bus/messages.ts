@@ -229,8 +229,8 @@ export const GROUP_LIST = message(62, json);
  * frame's fsync may wait for the journal's timer. The next REPLICATE, which may be empty, ends both delays.
  */
 export const REPLICATE_UNAWAITED = 63;
-/** Lists nodes, each with the lowest stamp that its files may have (`cluster/outdated-files`). */
-export const STAMPS = message(64, rest(pair(str, u53)));
+/** Lists nodes, each with the lowest watermark that its files may have (`cluster/outdated-files`). */
+export const WATERMARKS = message(64, rest(pair(str, u53)));
 /**
  * Asks the receiver to respond with DELIVERED when its subscribers have the messages that the listed connections have
  * published so far (`services/pubsub/delivery-acks`).
@@ -270,7 +270,7 @@ export function wakes(kind: number): boolean {
 const IS_UPKEEP = new Uint8Array(256);
 for (const kind of [PING, PONG, ROLL_CALL, GOSSIP, RING, LAGGING, LEADS, CALL, ANSWER, MESSAGES_HELD])
   IS_UPKEEP[kind] = 1;
-for (const { kind } of [RING_NAME, CONFIRM, FLOORS, STAMPS]) IS_UPKEEP[kind] = 1;
+for (const { kind } of [RING_NAME, CONFIRM, FLOORS, WATERMARKS]) IS_UPKEEP[kind] = 1;
 
 /**
  * Maps a message kind to its *lane*, a set of kinds that are delivered in order. A lane is identified by one of its

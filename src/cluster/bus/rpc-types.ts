@@ -44,9 +44,9 @@ function relayedRpc<Q extends Codec, A extends Codec>(kind: number, question: Q,
 }
 
 /** The loads of a script (`services/scripting/load-history`). The floors of flushes are stored in this form too. */
-export const loadStamps = list(pair(u53, u53), { count: u53 });
+export const loadIdList = list(pair(u53, u53), { count: u53 });
 export const tombstones = rest(struct({ db: database, key: str, hash: u53 }));
-const script = struct({ source: blob, stamps: loadStamps });
+const script = struct({ source: blob, loadIds: loadIdList });
 const sentinelState = struct({ port: varint, isFit: bool, choice: struct({ epoch: varint, master: str }) });
 /** The position that a scan has reached, or null at the end of the keys. */
 const scanPosition: Codec<number | null> = {
@@ -114,14 +114,14 @@ export const ASK_SCRIPT = rpc(
   struct({ how: u8, script: optional(script) }),
 );
 /** Begins a `SCRIPT FLUSH`, and asks which loads the receiver has seen. */
-export const FORGET_SCRIPTS = rpc(26, nothing, loadStamps);
+export const FORGET_SCRIPTS = rpc(26, nothing, loadIdList);
 /** Lists loaded scripts and flushes that the receiver may lack (`services/scripting/script-offers`). */
 export const OFFER_SCRIPTS = rpc(
   62,
   struct({
     isComplete: bool,
-    floors: loadStamps,
-    scripts: list(struct({ sha: str, stamps: loadStamps }), { count: u53 }),
+    floors: loadIdList,
+    scripts: list(struct({ sha: str, loadIds: loadIdList }), { count: u53 }),
   }),
   nothing,
 );
@@ -227,7 +227,7 @@ export const ASK_SURVEY = rpc(57, json, json);
 export const TELL_MASTER = rpc(58, sentinelState, sentinelState);
 /** Asks which clients of StackExchange.Redis are in Sentinel mode (`server/failover/sentinel-multiplexers`). */
 export const ASK_MULTIPLEXERS = rpc(63, list(struct({ id: str, host: str, flags: u8 })), rest(u8));
-/** Fences a client's session, and asks what has become of its commands (`server/sessions/witness`). */
+/** Fences a client's session, and asks what has become of its commands (`server/sessions/reporter`). */
 export const ASK_OUTCOMES = relayedRpc(
   80,
   struct({ group: str, tag: u32, serial: u32, from: u53, spanMs: f64 }),
@@ -238,8 +238,8 @@ export const ASK_OUTCOMES = relayedRpc(
     records: list(struct({ id: u53, kind: u8, ageMs: f64, reply: blob })),
   }),
 );
-/** Asks which of the sender's sessions the receiver has fenced (`server/sessions/renewal`). */
-export const ASK_RENEWAL = rpc(81, u32, struct({ owners: u32, completeForMs: f64, fenced: rest(u32) }));
+/** Asks which of the sender's sessions the receiver has fenced (`server/sessions/validation`). */
+export const ASK_VALIDATION = rpc(81, u32, struct({ owners: u32, completeForMs: f64, fenced: rest(u32) }));
 /** Records that a session's command is about to have an effect that no write shows (`server/sessions/notes`). */
 export const TELL_BEGUN = rpc(82, struct({ tag: u32, serial: u32, mark: u53 }), nothing);
 /** Asks a replica to complete the writes that it has from a lost coordinator (`server/forwarding/completion`). */

@@ -131,9 +131,9 @@ export class ClockVote {
     const { time } = this.deps;
     const walls = answers.map(({ wall }) => wall);
     const agreed = agreedOffset(time.offset, time.ownVote(), walls, voters);
-    const witness = time.isConfirmed ? undefined : answers.find(({ isConfirmed }) => isConfirmed);
+    const confirmed = time.isConfirmed ? undefined : answers.find(({ isConfirmed }) => isConfirmed);
     if (agreed !== null) time.agree(agreed);
-    else if (witness !== undefined) time.agree(nearestIn(witness.time, time.offset));
+    else if (confirmed !== undefined) time.agree(nearestIn(confirmed.time, time.offset));
     const errorOf = (answer: Answer) => nearestIn(answer.time, time.offset) - time.offset;
     const other = answers.find((answer) => isOff(errorOf(answer)));
     this.trouble =

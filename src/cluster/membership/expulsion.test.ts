@@ -7,11 +7,11 @@ import { Expulsion, judgeAbsences, MAX_LOOK_MS, type Sighting, type Situation } 
 const GRACE = 10_000;
 
 function member(id: string, fields: Partial<Sighting> = {}): Sighting {
-  return { id, isHealthy: true, heardAt: null, pulse: { session: 1, nonce: 1, heartbeat: 1 }, ...fields };
+  return { id, isHealthy: true, heardAt: null, pulse: { generation: 1, nonce: 1, heartbeat: 1 }, ...fields };
 }
 
 const away = (id: string, heartbeat = 1) =>
-  member(id, { isHealthy: false, pulse: { session: 1, nonce: 1, heartbeat } });
+  member(id, { isHealthy: false, pulse: { generation: 1, nonce: 1, heartbeat } });
 
 /** Counts downtime once per second for `seconds` seconds. Returns the time of the last check, in ms. */
 function watch(a: Expulsion, members: readonly Sighting[], seconds: number, from = 0): number {

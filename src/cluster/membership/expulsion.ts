@@ -28,7 +28,7 @@ export const MAX_LOOK_MS = 3000;
 
 /** The version of a node's gossip entry. It grows with each heartbeat, so a higher version is a sign of life. */
 export interface Pulse {
-  readonly session: number;
+  readonly generation: number;
   readonly nonce: number;
   readonly heartbeat: number;
 }
@@ -58,7 +58,7 @@ const MAX_ABSENCES = 65_536;
 export function isNewer(now: Pulse | null, known: Pulse | null): boolean {
   if (now === null) return false;
   if (known === null) return true;
-  return (now.session - known.session || now.nonce - known.nonce || now.heartbeat - known.heartbeat) > 0;
+  return (now.generation - known.generation || now.nonce - known.nonce || now.heartbeat - known.heartbeat) > 0;
 }
 
 /** Returns true if more than half of the members are healthy. */
@@ -109,7 +109,7 @@ export class Expulsion {
       w.f64(ms);
       w.u8(pulse === null ? 0 : 1);
       if (pulse === null) continue;
-      w.varint(pulse.session);
+      w.varint(pulse.generation);
       w.u32(pulse.nonce);
       w.varint(pulse.heartbeat);
     }
@@ -123,7 +123,7 @@ export class Expulsion {
     for (let i = 0; i < count; i++) {
       const id = r.str();
       const ms = r.f64();
-      const pulse = r.u8() === 0 ? null : { session: r.varint(), nonce: r.u32(), heartbeat: r.varint() };
+      const pulse = r.u8() === 0 ? null : { generation: r.varint(), nonce: r.u32(), heartbeat: r.varint() };
       this.byId.set(id, { ms, pulse });
     }
   }

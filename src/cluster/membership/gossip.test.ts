@@ -12,7 +12,7 @@ const small = fc.nat({ max: 3 });
 
 const facts: fc.Arbitrary<Facts> = fc.record(
   {
-    session: small,
+    generation: small,
     nonce: small,
     heartbeat: small,
     incarnation: small,
@@ -42,7 +42,7 @@ test('merging is idempotent, commutative and associative, and never goes back', 
       assert.deepEqual(mergeEntries(mergeEntries(a, b), c), mergeEntries(a, mergeEntries(b, c)));
       const ab = mergeEntries(a, b);
       assert.deepEqual(mergeEntries(ab, b), ab);
-      assert.ok(ab.facts.session >= a.facts.session && ab.markedIncarnation >= a.markedIncarnation);
+      assert.ok(ab.facts.generation >= a.facts.generation && ab.markedIncarnation >= a.markedIncarnation);
     }),
     { numRuns: 2000 },
   );
@@ -50,7 +50,7 @@ test('merging is idempotent, commutative and associative, and never goes back', 
 
 function node(i: number, seeds: string[] = [], over: Partial<Facts> = {}): Gossip {
   const own = {
-    session: 1,
+    generation: 1,
     nonce: 7,
     incarnation: 1,
     bus: `h${i}:16379`,
@@ -94,7 +94,9 @@ test('after one exchange both nodes have the same entries, and a second exchange
       exchange(a, b);
       // A real node never publishes different facts under one version, so the digest compares only versions.
       const versions = (g: Gossip) =>
-        g.entries().map((e) => [e.id, e.facts.session, e.facts.nonce, e.facts.heartbeat, e.markedIncarnation, e.mark]);
+        g
+          .entries()
+          .map((e) => [e.id, e.facts.generation, e.facts.nonce, e.facts.heartbeat, e.markedIncarnation, e.mark]);
       assert.deepEqual(versions(a), versions(all));
       assert.deepEqual(versions(b), versions(all));
       assert.equal(a.receive(b.digest()).reply, null);
@@ -162,31 +164,31 @@ test('a node that was expelled learns of it, and returns as a new incarnation', 
   a.mark(idOf(2), 'left');
   assert.equal(effectiveMark(a.entry(idOf(2))!), 'expelled');
   assert.deepEqual(exchange(a, b), [{ kind: 'expelled' }]);
-  b.restart({ ...b.self.facts, session: 2, nonce: 8, incarnation: 2 });
+  b.restart({ ...b.self.facts, generation: 2, nonce: 8, incarnation: 2 });
   const changes = exchange(b, a).map((c) => c.kind);
   assert.deepEqual(changes, ['restarted', 'marked']);
   assert.equal(effectiveMark(a.entry(idOf(2))!), 'none');
   // Merging stale gossip does not bring the expulsion back.
   const old = node(3);
-  old.merge({ ...a.entry(idOf(2))!, facts: { ...b.self.facts, session: 1, incarnation: 1, heartbeat: 99 } });
+  old.merge({ ...a.entry(idOf(2))!, facts: { ...b.self.facts, generation: 1, incarnation: 1, heartbeat: 99 } });
   exchange(old, a);
   assert.equal(effectiveMark(a.entry(idOf(2))!), 'none');
 });
 
 test('a node whose disk was rolled back learns it from its peers', () => {
-  const before = node(2, [], { session: 5, incarnation: 1 });
+  const before = node(2, [], { generation: 5, incarnation: 1 });
   const a = node(1);
   exchange(before, a);
-  const restored = node(2, [], { session: 4, incarnation: 1 });
+  const restored = node(2, [], { generation: 4, incarnation: 1 });
   const changes = exchange(restored, a);
-  assert.deepEqual(changes[0], { kind: 'superseded', session: 5, bus: before.self.facts.bus });
+  assert.deepEqual(changes[0], { kind: 'superseded', generation: 5, bus: before.self.facts.bus });
   restored.beat();
   assert.equal(
     restored.self.facts.heartbeat,
     before.self.facts.heartbeat,
     'the node publishes nothing while a later session is known',
   );
-  restored.restart({ ...restored.self.facts, session: 6, nonce: 9, incarnation: 2 });
+  restored.restart({ ...restored.self.facts, generation: 6, nonce: 9, incarnation: 2 });
   assert.equal(exchange(restored, a)[0].kind, 'restarted');
 });
 

@@ -3,7 +3,7 @@
  * has ever learned of, and reconciles these entries with random peers.
  *
  * An entry has two parts. The *facts* are what a node publishes about itself, such as its addresses. They are versioned
- * by session, which grows with each start, and by heartbeat, which grows with each change or sign of life. The
+ * by generation, which grows with each start, and by heartbeat, which grows with each change or sign of life. The
  * *departure status* (`Mark`) is set by other nodes, and records that the node has left or was expelled. It is never
  * downgraded, but applies only to one incarnation of the node's data: a new, empty incarnation starts without it. The
  * higher version of each part wins. Merging is therefore idempotent, commutative and associative, and all nodes
@@ -30,13 +30,13 @@ export const SEED_CHANCE = 0.1;
 /** What a node publishes about itself through gossip. */
 export interface Facts {
   /** The number of the node's current start. If peers remember a higher one, its disk was restored or rolled back. */
-  readonly session: number;
+  readonly generation: number;
   /**
-   * A random 32-bit number, drawn at each start. It distinguishes two starts with the same session number, which can
+   * A random 32-bit number, drawn at each start. It distinguishes two starts with the same generation number, which can
    * occur after a disk was restored.
    */
   readonly nonce: number;
-  /** A counter that the node increments for each sign of life and each change of its facts within a session. */
+  /** A counter that the node increments for each sign of life and each change of its facts within a generation. */
   readonly heartbeat: number;
   /** The generation of the node's data. A higher number means that the node has started again without data. */
   readonly incarnation: number;
@@ -76,11 +76,11 @@ export type GossipChange =
   | { kind: 'restarted' | 'moved'; entry: Entry }
   | { kind: 'leaving' | 'holding' | 'marked'; entry: Entry }
   /**
-   * Peers know a later session of this node, or the same session number from a different start. Either this node's disk
-   * was rolled back, or a second server runs on a copy of the disk, at the address `bus`. The caller must call
-   * `restart` with a higher session, and also with a higher incarnation if it discards the data.
+   * Peers know a later generation of this node, or the same generation number from a different start. Either this
+   * node's disk was rolled back, or a second server runs on a copy of the disk, at the address `bus`. The caller must
+   * call `restart` with a higher generation, and also with a higher incarnation if it discards the data.
    */
-  | { kind: 'superseded'; session: number; bus: string }
+  | { kind: 'superseded'; generation: number; bus: string }
   /** This node was expelled. It can join again only without its data. */
   | { kind: 'expelled' };
 
@@ -100,7 +100,7 @@ export function effectiveMark(e: Entry): Mark {
 
 function compareFacts(a: Facts, b: Facts): number {
   return (
-    a.session - b.session ||
+    a.generation - b.generation ||
     a.nonce - b.nonce ||
     a.heartbeat - b.heartbeat ||
     compareStrings(factBytes(a), factBytes(b))
@@ -127,7 +127,7 @@ function compareMarks(a: Entry, b: Entry): number {
 const scratch = new ByteWriter(512);
 
 function encodeFacts(w: ByteWriter, f: Facts): void {
-  w.varint(f.session);
+  w.varint(f.generation);
   w.u32(f.nonce);
   w.varint(f.heartbeat);
   w.varint(f.incarnation);
@@ -148,7 +148,7 @@ function factBytes(f: Facts): string {
 }
 
 function decodeFacts(r: ByteReader): Facts {
-  const session = r.varint();
+  const generation = r.varint();
   const nonce = r.u32();
   const heartbeat = r.varint();
   const incarnation = r.varint();
@@ -159,7 +159,7 @@ function decodeFacts(r: ByteReader): Facts {
   const weight = r.varint();
   if (weight > MAX_WEIGHT) throw new TruncatedError();
   const standing = { layoutVersion: r.varint(), holdsKeys: r.u53() === 1, leaving: r.u8() === 1 };
-  return { session, nonce, heartbeat, incarnation, bus, client, host, zone, weight, ...standing };
+  return { generation, nonce, heartbeat, incarnation, bus, client, host, zone, weight, ...standing };
 }
 
 function encodeId(w: ByteWriter, id: string): void {
@@ -205,7 +205,7 @@ export class Gossip {
   seeds: readonly string[];
   private isSuperseded = false;
 
-  /** @param facts This node's facts for the current session. The session number must already be on disk. */
+  /** @param facts This node's facts for the current generation. The generation number must already be on disk. */
   constructor(id: string, facts: Omit<Facts, 'heartbeat'>, seeds: readonly string[] = []) {
     this.id = id;
     this.entriesById.set(id, { id, facts: { ...facts, heartbeat: 0 }, markedIncarnation: 0, mark: 'none' });
@@ -232,7 +232,7 @@ export class Gossip {
     this.change({});
   }
 
-  /** Updates this node's own facts. Does nothing while peers know a later session of this node, until `restart`. */
+  /** Updates this node's own facts. Does nothing while peers know a later generation of this node, until `restart`. */
   change(facts: Partial<Omit<Facts, 'session' | 'heartbeat'>>): void {
     if (this.isSuperseded) return;
     const before = this.self;
@@ -241,7 +241,7 @@ export class Gossip {
   }
 
   /**
-   * Begins a new session of this node. The caller passes a session number above any that peers know, and a higher
+   * Begins a new generation of this node. The caller passes a generation number above any that peers know, and a higher
    * `incarnation` if the node has discarded its data.
    */
   restart(facts: Omit<Facts, 'heartbeat'>): void {
@@ -310,7 +310,7 @@ export class Gossip {
     w.varint(this.entriesById.size);
     for (const e of entries) {
       encodeId(w, e.id);
-      w.varint(e.facts.session);
+      w.varint(e.facts.generation);
       w.u32(e.facts.nonce);
       w.varint(e.facts.heartbeat);
       w.varint(e.markedIncarnation);
@@ -349,7 +349,7 @@ export class Gossip {
     if (count > MAX_KNOWN_NODES) throw new TruncatedError();
     for (let i = 0; i < count; i++) {
       const id = decodeId(r);
-      const session = r.varint();
+      const generation = r.varint();
       const nonce = r.u32();
       const heartbeat = r.varint();
       const markedIncarnation = r.varint();
@@ -360,11 +360,11 @@ export class Gossip {
         want.push(id);
         continue;
       }
-      const facts = own.facts.session - session || own.facts.nonce - nonce || own.facts.heartbeat - heartbeat;
+      const facts = own.facts.generation - generation || own.facts.nonce - nonce || own.facts.heartbeat - heartbeat;
       const marks = own.markedIncarnation - markedIncarnation || MARKS.indexOf(own.mark) - mark;
-      // Two nonces for one session mean two different starts. The affected node must see the other start's entry before
-      // that entry is overwritten, or it could not detect a duplicate of itself.
-      const twice = own.facts.session === session && own.facts.nonce !== nonce;
+      // Two nonces for one generation mean two different starts. The affected node must see the other start's entry
+      // before that entry is overwritten, or it could not detect a duplicate of itself.
+      const twice = own.facts.generation === generation && own.facts.nonce !== nonce;
       if (id === this.id && twice) {
         want.push(id);
         continue;
@@ -399,10 +399,10 @@ export class Gossip {
     this.entriesById.set(e.id, after);
     const changes: GossipChange[] = [];
     if (e.id === this.id) {
-      const twice = e.facts.session === before.facts.session && e.facts.nonce !== before.facts.nonce;
+      const twice = e.facts.generation === before.facts.generation && e.facts.nonce !== before.facts.nonce;
       if (twice || compareFacts(e.facts, before.facts) > 0) {
         this.isSuperseded = true;
-        changes.push({ kind: 'superseded', session: after.facts.session, bus: e.facts.bus });
+        changes.push({ kind: 'superseded', generation: after.facts.generation, bus: e.facts.bus });
       }
       if (effectiveMark(after) === 'expelled' && effectiveMark(before) !== 'expelled')
         changes.push({ kind: 'expelled' });
@@ -410,7 +410,7 @@ export class Gossip {
     }
     const was = before.facts;
     const is = after.facts;
-    if (is.session !== was.session || is.nonce !== was.nonce) changes.push({ kind: 'restarted', entry: after });
+    if (is.generation !== was.generation || is.nonce !== was.nonce) changes.push({ kind: 'restarted', entry: after });
     if (is.bus !== was.bus || is.client !== was.client) changes.push({ kind: 'moved', entry: after });
     if (is.leaving !== was.leaving) changes.push({ kind: 'leaving', entry: after });
     if (is.holdsKeys !== was.holdsKeys) changes.push({ kind: 'holding', entry: after });
@@ -431,7 +431,7 @@ export class Gossip {
 
   /**
    * Merges the entries and seeds that `history` saved before a restart, and returns the entries as they were saved.
-   * This node's own saved entry is older than the current session, so only its departure status has an effect.
+   * This node's own saved entry is older than the current generation, so only its departure status has an effect.
    */
   restore(bytes: Buffer): Entry[] {
     const r = new ByteReader(bytes);

@@ -22,7 +22,9 @@ export interface ClusterPast {
 
 export interface MembershipOptions {
   autoJoin: boolean;
-  /** The fewest nodes, of this node and its seeds, that may found a cluster without an operator, or 0 for a majority. */
+  /**
+   * The fewest nodes, of this node and its seeds, that may found a cluster without an operator, or 0 for a majority.
+   */
   founders: number;
   host: string;
   zone: string;
@@ -48,8 +50,8 @@ export interface MembershipDeps extends BasicPorts {
   /** Returns the other sites, which are opened after the cluster. */
   otherSites: () => OtherSites;
   /**
-   * Begins a session above `session`, with a new actor id for this node's writes. Called when peers know a later
-   * session of this node. Resolves when the attempt has ended, whether or not it succeeded.
+   * Begins a generation above `generation`, with a new actor id for this node's writes. Called when peers know a later
+   * generation of this node. Resolves when the attempt has ended, whether or not it succeeded.
    */
-  renewSession: (session: number) => Promise<void>;
+  renewGeneration: (generation: number) => Promise<void>;
 }

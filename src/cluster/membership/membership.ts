@@ -96,9 +96,9 @@ export class Membership {
     this.joined = new Promise((resolve) => {
       this.resolveJoined = resolve;
     });
-    const { nodeId, session } = deps.store.identity;
+    const { nodeId, session: generation } = deps.store.identity;
     const standing = { incarnation: 0, layoutVersion: 0, holdsKeys: false, leaving: false };
-    this.gossip = new Gossip(nodeId, { ...this.factsOfSession(session), ...standing }, deps.seeds.list);
+    this.gossip = new Gossip(nodeId, { ...this.factsOfGeneration(generation), ...standing }, deps.seeds.list);
     this.addressBook = new AddressBook(deps.bus, deps.seeds, deps.ownAddress);
     this.storage = new MembershipStorage(deps, this);
     this.rounds = new GossipRounds(deps, this);
@@ -411,7 +411,7 @@ export class Membership {
         else if (effectiveMark(c.entry) === 'left') this.listener?.onGone(c.entry.id);
       } else if (c.kind === 'superseded') {
         this.lookForTwin(c.bus);
-        this.duplicateNode.onSuperseded(c.session);
+        this.duplicateNode.onSuperseded(c.generation);
       } else if (c.kind === 'expelled') {
         this.deps.log.error(
           { by },
@@ -433,7 +433,7 @@ export class Membership {
 
   /** Handles a peer's refusal to link with this server because it is linked to a duplicate of it at `address`. */
   onTwinFound(address: string): void {
-    this.duplicateNode.onTwinFound(this.gossip.self.facts.session);
+    this.duplicateNode.onTwinFound(this.gossip.self.facts.generation);
     this.lookForTwin(address);
   }
 
@@ -443,7 +443,7 @@ export class Membership {
     return false;
   }
 
-  // ------------------------------------------------------------------ expulsions and sessions
+  // ------------------------------------------------------------------ expulsions and generations
 
   /** Returns all nodes known to gossip that have neither left nor been expelled. */
   knownNodes(): { id: string; facts: Facts }[] {
@@ -474,18 +474,18 @@ export class Membership {
     this.listener?.onGone(id);
   }
 
-  /** Begins a new session of this node, later than any that peers know. */
-  beginSession(session: number): void {
+  /** Begins a new generation of this node, later than any that peers know. */
+  beginGeneration(generation: number): void {
     // Set all local facts again, because this node's gossip entry may have come from a duplicate server.
-    this.gossip.restart({ ...this.gossip.self.facts, ...this.factsOfSession(session) });
+    this.gossip.restart({ ...this.gossip.self.facts, ...this.factsOfGeneration(generation) });
     this.gossipLayout();
   }
 
   /** Returns the facts that this server itself determines, with a new nonce. */
-  private factsOfSession(session: number) {
+  private factsOfGeneration(generation: number) {
     const { host, zone, weight } = this.options;
     const { bus, client } = this.deps.ownAddress;
-    return { session, nonce: this.deps.random.bytes(4).readUInt32LE(0), bus, client, host, zone, weight };
+    return { generation, nonce: this.deps.random.bytes(4).readUInt32LE(0), bus, client, host, zone, weight };
   }
 
   /** Returns true if the node `id` has announced that it wants to leave the cluster. */

@@ -27,7 +27,7 @@ export function ownHello(
 ): Omit<Hello, 'run'> {
   const { store, ownAddress, seeds } = deps;
   const { ring, isExpelled, isMember, clusterId } = membership;
-  const { nodeId, session, founded, era, origins } = store.identity;
+  const { nodeId, session: generation, founded, era, origins } = store.identity;
   const at = ownAddress.at(local);
   // This node counts its own address among its seeds only if it joined at that address. Otherwise two clusters that
   // have swapped addresses would appear to have the same seeds, and would merge.
@@ -45,7 +45,7 @@ export function ownHello(
     name: ownAddress.name,
     groups: store.keys.groups.hash,
     listStage: deps.listStage(),
-    stamp: store.identity.stamp,
+    watermark: store.identity.stamp,
   };
-  return { nodeId, clusterId, session, ...at, standing };
+  return { nodeId, clusterId, generation, ...at, standing };
 }

@@ -32,7 +32,7 @@ const STEP_MS = 200;
 /** The pause before an interrupted fetch of regained partitions is repeated, in ms. */
 const REFETCH_MS = 1000;
 /** The maximum number of partitions that one round repairs concurrently. */
-const MAX_SESSIONS = tunable('anti-entropy-sessions', 4, 1);
+const MAX_COMPARISONS = tunable('anti-entropy-sessions', 4, 1);
 const STRAY_MS = 1000;
 /**
  * While a busy node defers updating its Merkle trees, the interval between rounds is multiplied by this factor. A round
@@ -278,7 +278,7 @@ export class AntiEntropy {
         });
       }
     };
-    await Promise.all(Array.from({ length: MAX_SESSIONS.cap(queue.length) }, worker));
+    await Promise.all(Array.from({ length: MAX_COMPARISONS.cap(queue.length) }, worker));
   }
 
   /**

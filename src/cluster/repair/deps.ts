@@ -43,7 +43,7 @@ export interface RepairDeps extends BasicPorts {
   /** The state of a change of the list of key groups (`cluster/consensus/list-changes`). */
   listChanges: { readonly isPlacementInDoubt: boolean; readonly isHandingOver: boolean };
   /** Makes the peers refuse older copies of this node's files (`cluster/outdated-files`). */
-  outdatedFiles: () => { raiseStamp(allowedAgeMs: number): void; saveNow(): Promise<void> };
+  outdatedFiles: () => { raiseWatermark(allowedAgeMs: number): void; saveNow(): Promise<void> };
   /**
    * Returns the key groups (`cluster/consensus/groups`), whose replicated logs can keep a partition on this node or
    * resurrect a deleted key. This is a function because the groups are constructed after repair.

@@ -36,10 +36,10 @@ export interface ExchangeDeps
 interface Limits {
   callMs: number;
   /** An exchange is aborted after this many ms without progress. */
-  sessionMs: number;
+  comparisonMs: number;
 }
 
-const WITHIN_A_CLUSTER: Limits = { callMs: CALL_MS, sessionMs: 8_000 };
+const WITHIN_A_CLUSTER: Limits = { callMs: CALL_MS, comparisonMs: 8_000 };
 /** The most keys that are fetched concurrently, and the most bytes, judging by the keys that were fetched last. */
 const MAX_FETCHES = tunable('repair-fetches', 2048, 1);
 const FETCH_BYTES = tunable('repair-fetch-bytes', 16 * 1024 * 1024, 64);
@@ -56,7 +56,7 @@ const YOURS = 0;
 const MINE = 1;
 const YOURS_FAILED = 2;
 
-interface Session {
+interface Comparison {
   peer: Peer;
   p: number;
   id: number;
@@ -75,13 +75,13 @@ interface Session {
 }
 
 export class MerkleExchange {
-  private readonly sessions = new Map<string, Session>();
+  private readonly comparisons = new Map<string, Comparison>();
   /**
    * How often each partition's exchanges have timed out since the last one that finished. Each time lengthens the
    * timeout, because a scan of large values may take long, and a retry would only begin it again.
    */
   private readonly timeouts = new Map<number, number>();
-  private lastSession = 0;
+  private lastComparison = 0;
   private fetches = 0;
   private fetchWindow = FIRST_FETCHES;
   private readonly waitingFetches: (() => void)[] = [];
@@ -97,7 +97,7 @@ export class MerkleExchange {
   }
 
   get isBusy(): boolean {
-    return this.sessions.size > 0;
+    return this.comparisons.size > 0;
   }
 
   // ------------------------------------------------------------------ roots
@@ -149,7 +149,7 @@ export class MerkleExchange {
     await this.deps.trees.refreshAll();
     if (!this.deps.trees.isReady(p)) throw new Error("the partition's Merkle tree is not built yet");
     this.stats.exchanges++;
-    const s = this.session(peer, p, ++this.lastSession, true);
+    const s = this.comparison(peer, p, ++this.lastComparison, true);
     return new Promise((resolve, reject) => {
       s.resolve = resolve;
       s.reject = reject;
@@ -157,8 +157,8 @@ export class MerkleExchange {
     });
   }
 
-  private session(peer: Peer, p: number, id: number, mine: boolean): Session {
-    const s: Session = {
+  private comparison(peer: Peer, p: number, id: number, mine: boolean): Comparison {
+    const s: Comparison = {
       peer,
       p,
       id,
@@ -173,12 +173,12 @@ export class MerkleExchange {
       resolve: null,
       reject: null,
     };
-    this.sessions.set(`${mine ? 'm' : 't'}:${peer.id}:${id}`, s);
+    this.comparisons.set(`${mine ? 'm' : 't'}:${peer.id}:${id}`, s);
     return s;
   }
 
   /**
-   * Handles an EXCHANGE frame, which holds the initiator flag, the session id, the partition and a payload. An empty
+   * Handles an EXCHANGE frame, which holds the initiator flag, the comparison id, the partition and a payload. An empty
    * payload means that the peer has finished its repairs or has given up.
    */
   onExchange(peer: Peer, r: ByteReader): void {
@@ -188,35 +188,36 @@ export class MerkleExchange {
     const p = r.varint();
     const bytes = Buffer.from(r.buf.subarray(r.pos, r.end));
     const name = `${theirs ? 't' : 'm'}:${peer.id}:${id}`;
-    let s = this.sessions.get(name);
+    let s = this.comparisons.get(name);
     if (s === undefined) {
       if (!theirs || bytes.length === 0) return;
       if (!this.mayShow(p)) {
         this.sendMessage(peer, YOURS_FAILED, id, p, Buffer.alloc(0));
         return;
       }
-      s = this.session(peer, p, id, false);
+      s = this.comparison(peer, p, id, false);
     }
     s.at = this.deps.clock.monotonic();
-    const session = s;
+    const comparison = s;
     if (bytes.length === 0) {
       // Handle the peer's final frame after all its earlier ones. If this node initiated the exchange and is still
       // comparing at that point, the peer could not take part.
       s.chain = s.chain.then(() => {
-        session.isPeerOver = true;
-        session.hasFailed ||= whose === YOURS_FAILED;
-        if (session.isMine && !session.isOver) this.end(session, 'the peer is not ready to compare this partition');
-        else this.finishIfOver(session);
+        comparison.isPeerOver = true;
+        comparison.hasFailed ||= whose === YOURS_FAILED;
+        if (comparison.isMine && !comparison.isOver)
+          this.end(comparison, 'the peer is not ready to compare this partition');
+        else this.finishIfOver(comparison);
       });
       return;
     }
     s.chain = s.chain.then(async () => {
       try {
         await this.deps.trees.refreshAll();
-        await this.process(session, session.exchange.receive(bytes));
+        await this.process(comparison, comparison.exchange.receive(bytes));
       } catch (error) {
-        if (!session.isMine) this.sendMessage(peer, YOURS_FAILED, id, p, Buffer.alloc(0));
-        this.end(session, String(error));
+        if (!comparison.isMine) this.sendMessage(peer, YOURS_FAILED, id, p, Buffer.alloc(0));
+        this.end(comparison, String(error));
       }
     });
   }
@@ -231,13 +232,13 @@ export class MerkleExchange {
     peer.link?.send(EXCHANGE, w.buf, 0, w.pos);
   }
 
-  private async process(s: Session, effects: ExchangeEffect[]): Promise<void> {
+  private async process(s: Comparison, effects: ExchangeEffect[]): Promise<void> {
     for (const e of effects) {
       if (e.kind === 'send') this.sendMessage(s.peer, s.isMine ? MINE : YOURS, s.id, s.p, e.bytes);
       else if (e.kind === 'difference') this.repairKey(s, e.what, e.db, e.key);
       else if (e.kind === 'scan') {
         const rows = await this.deps.trees.scan(s.p, e.first, e.end);
-        if (!this.sessions.has(`${s.isMine ? 'm' : 't'}:${s.peer.id}:${s.id}`)) return;
+        if (!this.comparisons.has(`${s.isMine ? 'm' : 't'}:${s.peer.id}:${s.id}`)) return;
         s.at = this.deps.clock.monotonic();
         await this.process(s, s.exchange.onRowsScanned(rows));
       } else {
@@ -247,7 +248,7 @@ export class MerkleExchange {
     }
   }
 
-  private repairKey(s: Session, what: string, dbIndex: number, key: string): void {
+  private repairKey(s: Comparison, what: string, dbIndex: number, key: string): void {
     this.stats.differences++;
     const db = this.deps.store.keys.databases[dbIndex];
     if (db === undefined) return;
@@ -317,38 +318,38 @@ export class MerkleExchange {
     if (this.fetches === 0) this.fetchWindow = FIRST_FETCHES;
   }
 
-  private finishIfOver(s: Session): void {
+  private finishIfOver(s: Comparison): void {
     if (!s.isOver || s.openRepairs > 0) return;
     this.timeouts.delete(s.p);
     if (!s.isMine) {
       // Report completion, because the initiator waits until this node's repairs are done too.
       this.sendMessage(s.peer, s.hasFailed ? YOURS_FAILED : YOURS, s.id, s.p, Buffer.alloc(0));
-      this.sessions.delete(`t:${s.peer.id}:${s.id}`);
+      this.comparisons.delete(`t:${s.peer.id}:${s.id}`);
       return;
     }
     if (!s.isPeerOver) return;
-    this.sessions.delete(`m:${s.peer.id}:${s.id}`);
+    this.comparisons.delete(`m:${s.peer.id}:${s.id}`);
     s.resolve?.(!s.hasFailed);
   }
 
-  private end(s: Session, why: string): void {
-    this.sessions.delete(`${s.isMine ? 'm' : 't'}:${s.peer.id}:${s.id}`);
+  private end(s: Comparison, why: string): void {
+    this.comparisons.delete(`${s.isMine ? 'm' : 't'}:${s.peer.id}:${s.id}`);
     s.reject?.(new Error(why));
   }
 
   /** Aborts exchanges that have stopped making progress, so that their callers do not wait forever. */
   sweep(now: number): void {
-    for (const s of [...this.sessions.values()]) {
+    for (const s of [...this.comparisons.values()]) {
       // A repair has its own timeout. The peer's repairs go on for as long as it fetches large keys from this node.
       if (s.openRepairs > 0 || (s.isOver && this.deps.stateTransfer.isSendingTo(s.peer))) s.at = now;
       const timeouts = this.timeouts.get(s.p) ?? 0;
-      if (now - s.at <= this.limits.sessionMs * (1 + timeouts)) continue;
+      if (now - s.at <= this.limits.comparisonMs * (1 + timeouts)) continue;
       this.timeouts.set(s.p, Math.min(timeouts + 1, MAX_TIMEOUTS));
       this.end(s, 'the Merkle exchange timed out');
     }
   }
 
   onLinkDown(peer: Peer): void {
-    for (const s of [...this.sessions.values()]) if (s.peer === peer) this.end(s, 'the link broke');
+    for (const s of [...this.comparisons.values()]) if (s.peer === peer) this.end(s, 'the link broke');
   }
 }

@@ -38,7 +38,7 @@ export class StrayCensus {
         named.length > 0 ? named : [...deps.store.keys.databases[0].shards.keys()],
         absent,
       );
-      if (named.length > 0) deps.outdatedFiles().raiseStamp(REAP_AGE_MS);
+      if (named.length > 0) deps.outdatedFiles().raiseWatermark(REAP_AGE_MS);
       await deps.outdatedFiles().saveNow();
       return report;
     });

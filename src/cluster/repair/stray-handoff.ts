@@ -71,7 +71,9 @@ export class StrayHandoff {
   private foreign = { epoch: -1, partitions: [] as number[] };
   /** True while `handAllOver` works on partitions of which one has more keys than a batch. */
   private hasLargePartition = false;
-  /** The `epoch` in which `handAllOver` last reached the replicas of all stray keys, or -1 if its last round did not. */
+  /**
+   * The `epoch` in which `handAllOver` last reached the replicas of all stray keys, or -1 if its last round did not.
+   */
   private completeEpoch = -1;
   /** True if the present round of `handAllOver` has left a key behind that a replica may lack. */
   private isIncomplete = false;
@@ -106,8 +108,8 @@ export class StrayHandoff {
   }
 
   /**
-   * True if the only stray keys are copies that this member has taken for leases. They are never all gone while commands
-   * span coordinators, and no replica waits for them: a write to one is replicated like any other.
+   * True if the only stray keys are copies that this member has taken for leases. They are never all gone while
+   * commands span coordinators, and no replica waits for them: a write to one is replicated like any other.
    */
   get holdsOnlyLeasedCopies(): boolean {
     const { ring, peers } = this.deps;
@@ -326,7 +328,7 @@ export class StrayHandoff {
     this.stats.strays++;
     this.keys.remoteEvents.forgetKey(place.db, o);
     // From now on, the key's tombstone may be collected while this node is down.
-    this.deps.outdatedFiles().raiseStamp(0);
+    this.deps.outdatedFiles().raiseWatermark(0);
   }
 
   // ------------------------------------------------------------------ requests to the replicas

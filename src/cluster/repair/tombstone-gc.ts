@@ -255,7 +255,7 @@ export class TombstoneGc {
         free.push(breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
     }
     await this.deps.store.syncJournal();
-    if (free.includes(true)) this.deps.outdatedFiles().raiseStamp(REAP_AGE_MS);
+    if (free.includes(true)) this.deps.outdatedFiles().raiseWatermark(REAP_AGE_MS);
     await this.deps.outdatedFiles().saveNow();
     return free.map((isFree, i) => isFree && !isInLog[i]);
   }

@@ -10,7 +10,7 @@ import { ABANDONED, IN_DOUBT } from '../core/answers.ts';
 import type { CircuitState } from '../core/state.ts';
 import { mayHavePublished } from '../core/unanswered.ts';
 import type { Host } from '../health/host.ts';
-import { SILENT_MS } from '../health/verdicts.ts';
+import { SILENT_MS } from '../health/host-health.ts';
 
 /** A program that closes within this many ms of its request has not waited for the reply. */
 const HASTY_MS = 50;

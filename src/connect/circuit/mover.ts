@@ -10,7 +10,7 @@ import type { Receiver } from '../core/receiver.ts';
 import type { CircuitState } from '../core/state.ts';
 import { SilenceError, type UpstreamConnection } from '../core/upstream-connection.ts';
 import type { Findings } from '../health/health-checker.ts';
-import { SILENT_MS } from '../health/verdicts.ts';
+import { SILENT_MS } from '../health/host-health.ts';
 import type { Timer } from '../wire/ports.ts';
 
 /** A subscriber's old upstream connection stays for this many ms after the new one has subscribed. */
@@ -58,10 +58,13 @@ export class Mover {
     if (upstream.hasHeard || this.isPaused) [upstream.hasHeard, upstream.heardAt] = [false, ports.now()];
     // Before it is open, an upstream connection has none of the program's requests.
     const isStuck = upstream.openedAt < 0 && host.silentMs >= SILENT_MS && findings.good.length > 0;
-    if (findings.verdictOn(host, options.silenceMs) === 'gone' || isStuck || upstream.heardAt < host.socketsLostAt)
+    if (findings.healthOf(host, options.silenceMs) === 'gone' || isStuck || upstream.heardAt < host.socketsLostAt)
       upstream.close(new SilenceError('the node does not answer'));
     else if (upstream.phase === 'open' && this.move?.reason !== 'stopping')
-      this.plan(upstream, reasonToMove(circuit, upstream, findings, choice.homeOf(findings), party.movesTogether));
+      this.plan(
+        upstream,
+        reasonToMove(circuit, upstream, findings, choice.destinationOf(findings), party.movesTogether),
+      );
   }
 
   /** Begins a move, changes its reason, or with null calls it off. */

@@ -58,7 +58,7 @@ export interface Masked {
 export interface CircuitOptions {
   /** For how many ms the circuit goes on trying while no node answers. It tries each host once in any case. */
   readonly patienceMs: number;
-  /** The circuit leaves a node that has been silent for this many ms, unless a witness says that it is busy. */
+  /** The circuit leaves a node that has been silent for this many ms, unless an observer says that it is busy. */
   readonly silenceMs: number;
   /** False if no request is sent again unless the node has said goodbye. */
   readonly resends: boolean;

@@ -23,19 +23,19 @@ export type PlannedReason = 'stopping' | 'unwell' | 'better';
 
 /**
  * Returns the reason for which an open upstream connection should be left, or null.
- * @param home the host at which the circuit belongs if it is free to move
+ * @param destination the host at which the circuit belongs if it is free to move
  * @param movesTogether true if it follows that host even while it is blocked, subscribed or tracking
  */
 export function reasonToMove(
   { settings, tracking, options }: CircuitState,
   upstream: UpstreamConnection,
   findings: Findings,
-  home: Host | undefined,
+  destination: Host | undefined,
   movesTogether: boolean,
 ): PlannedReason | null {
   const { host, blocker } = upstream;
-  const verdict = findings.verdictOn(host, options.silenceMs);
-  if (verdict === 'unwell' || (verdict === 'stopping' && findings.good.length > 0)) return verdict;
+  const health = findings.healthOf(host, options.silenceMs);
+  if (health === 'unwell' || (health === 'stopping' && findings.good.length > 0)) return health;
   if (host.silentMs > 0) return null;
   // A pop that waits without a session could lose its item in silence, so it is sent again in one.
   const isUncovered = options.sessions && blocker?.sending && !coversPops(blocker.sending.session);
@@ -45,11 +45,11 @@ export function reasonToMove(
     return receiverHost !== host && findings.good.includes(receiverHost) ? 'better' : null;
   const wouldLose = upstream.watch === 'active' || settings.isMonitor;
   const isPinned = blocker !== null || settings.subscribed > 0 || tracking.isOn;
-  if (wouldLose || (isPinned && !movesTogether) || home === undefined || home === host) return null;
+  if (wouldLose || (isPinned && !movesTogether) || destination === undefined || destination === host) return null;
   // While a member is lost, the nodes may be unable to tell what a pop has taken as it was ended.
-  if (blocker !== null && !isUncovered && [host, home].some(({ report }) => report?.lost.length)) return null;
+  if (blocker !== null && !isUncovered && [host, destination].some(({ report }) => report?.lost.length)) return null;
   // Two hosts may lead to one node.
-  return home.id === '' || home.id !== host.id ? 'better' : null;
+  return destination.id === '' || destination.id !== host.id ? 'better' : null;
 }
 
 export class Move {

@@ -8,8 +8,8 @@ import type { Ports } from '../wire/ports.ts';
 import { GapNotices } from './gap-notices.ts';
 import type { Findings, HealthChecker } from './health-checker.ts';
 import type { Host } from './host.ts';
+import { answers, isStopping, SILENT_MS } from './host-health.ts';
 import { SubscriptionOrder } from './subscription-order.ts';
-import { answers, isStopping, SILENT_MS } from './verdicts.ts';
 
 /** A choice waits this many ms for the probes of slower hosts, in order to find the preferred node. */
 const SURVEY_MS = 250;
@@ -91,10 +91,10 @@ export class Choice {
   }
 
   /** Returns the host at which the circuit belongs if it is free to move, or undefined for any. */
-  homeOf({ preferred, good }: Findings): Host | undefined {
+  destinationOf({ preferred, good }: Findings): Host | undefined {
     const { host, movesTogether } = this.party;
-    const home = preferred ?? (movesTogether && host !== null && good.includes(host) ? host : undefined);
-    return home === undefined || this.isShunned(home) ? undefined : home;
+    const destination = preferred ?? (movesTogether && host !== null && good.includes(host) ? host : undefined);
+    return destination === undefined || this.isShunned(destination) ? undefined : destination;
   }
 
   /** Returns true if a good host other than this one has not failed lately. */

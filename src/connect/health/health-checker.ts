@@ -2,22 +2,24 @@
  * The *health checker* observes a cluster for all circuits that have the same hosts, login and TLS settings.
  *
  * While all is well, it probes only the hosts in use and the lead, which is normally one socket. A late or bad report
- * raises an *alarm*. The health checker then probes further hosts as witnesses, until all has been well for
+ * raises an *alarm*. The health checker then probes further hosts as observers, until all has been well for
  * `CALM_MS`. A host without a probe is judged by what the other nodes say of it.
  */
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports, Timer } from '../wire/ports.ts';
 import { Host, type HostListener } from './host.ts';
-import { isGood, preferredId, preferredOf, type Verdict, verdictOn } from './verdicts.ts';
+import { type Health, healthOf, isGood, preferredId, preferredOf } from './host-health.ts';
 
 /** The interval between two requests on a probe, in ms. */
 const PROBE_MS = 200;
 /** A host gets a new probe this many ms after the last one has failed. */
 const REPROBE_MS = 500;
 const CALM_MS = 2000;
-/** This process has stalled if the health checker has not run for this many ms. A stopping node gives a longer notice. */
+/**
+ * This process has stalled if the health checker has not run for this many ms. A stopping node gives a longer notice.
+ */
 const STALL_MS = 3 * PROBE_MS;
-/** During an alarm this many hosts are probed, or else those in use, a witness, and one that may be the preferred. */
+/** During an alarm this many hosts are probed, or else those in use, an observer, and one that may be the preferred. */
 const ALARM_PROBES = 3;
 
 /** The findings of one moment. */
@@ -25,11 +27,11 @@ export interface Findings {
   readonly preferred: Host | undefined;
   /** The hosts to which new upstream connections may go. */
   readonly good: readonly Host[];
-  verdictOn(host: Host, silenceMs: number): Verdict;
+  healthOf(host: Host, silenceMs: number): Health;
 }
 
 export interface HealthObserver {
-  /** Called whenever a verdict may have changed. */
+  /** Called whenever the health of a host may have changed. */
   review(findings: Findings): void;
 }
 
@@ -108,14 +110,14 @@ export class HealthChecker implements HostListener {
 
   get findings(): Findings {
     const { hosts } = this;
-    const known = new Map<Host, { silenceMs: number; verdict: Verdict }>();
+    const known = new Map<Host, { silenceMs: number; health: Health }>();
     return {
       preferred: preferredOf(hosts),
       good: hosts.filter((host) => isGood(hosts, host)),
-      verdictOn(host, silenceMs) {
+      healthOf(host, silenceMs) {
         if (known.get(host)?.silenceMs !== silenceMs)
-          known.set(host, { silenceMs, verdict: verdictOn(hosts, host, silenceMs) });
-        return known.get(host)!.verdict;
+          known.set(host, { silenceMs, health: healthOf(hosts, host, silenceMs) });
+        return known.get(host)!.health;
       },
     };
   }
@@ -181,10 +183,10 @@ export class HealthChecker implements HostListener {
     const isFound = id === '' || hosts.some((host) => host.id === id);
     const unknown = isFound ? [] : byLastFailure.filter((host) => host.id === '');
     const usable = hosts.filter((host) => host.isProbed && (host.isPending || isGood(hosts, host)));
-    const witness = usable.filter((host) => !needed.includes(host) && host.id !== '').slice(0, 1);
+    const observer = usable.filter((host) => !needed.includes(host) && host.id !== '').slice(0, 1);
     const kept = needed.filter((host) => host.upstreams > 0 || (host.id !== '' && host.id === id));
-    const ranked = new Set([...kept, ...witness, ...unknown, ...usable, ...byLastFailure]);
-    const others = unknown.length > 0 ? witness.length + 1 : 1;
+    const ranked = new Set([...kept, ...observer, ...unknown, ...usable, ...byLastFailure]);
+    const others = unknown.length > 0 ? observer.length + 1 : 1;
     return [...ranked].slice(0, Math.max(ALARM_PROBES, kept.length + others));
   }
 

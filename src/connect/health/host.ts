@@ -2,8 +2,8 @@
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports } from '../wire/ports.ts';
 import { Dials } from './dials.ts';
+import type { Known, Report } from './host-health.ts';
 import { Probe, type ProbeListener, type Refusal } from './probe.ts';
-import type { Known, Report } from './verdicts.ts';
 
 /** A probe that has owed its answer for this many ms is replaced, since the host may have started anew. */
 const DEAD_PROBE_MS = 3000;

@@ -8,7 +8,7 @@ import { Framer, INCOMPLETE, INVALID, Parts } from '../wire/framer.ts';
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports, Socket } from '../wire/ports.ts';
 import { decode, encode, fieldOf, NodeError, type Value, type Words } from '../wire/values.ts';
-import type { Report } from './verdicts.ts';
+import type { Report } from './host-health.ts';
 
 const PROBE_NAME = 'gramme-probe';
 const [ASK, PING] = [encode(['DYNAMO', 'PROBE']), encode(['PING'])];

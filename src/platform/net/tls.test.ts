@@ -295,7 +295,7 @@ test('the bus over TLS carries frames, and refuses nodes without a certificate',
       timers: systemTimers,
       random: systemRandom,
       log: new QuietLog(),
-      hello: () => ({ nodeId: id, clusterId: '', session: 1, bus: address, client: '' }),
+      hello: () => ({ nodeId: id, clusterId: '', generation: 1, bus: address, client: '' }),
       secret: 's',
       tls: options,
     });

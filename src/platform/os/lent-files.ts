@@ -10,8 +10,8 @@ import * as path from 'node:path';
 const DESCRIPTOR = 'GRAMME_LENT_FILES';
 
 export interface LentFiles {
-  /** The content of each file in base64, and its `stampOf`, by its absolute path. */
-  files: Record<string, { content: string; stamp: string }>;
+  /** The content of each file in base64, and its `fingerprintOf`, by its absolute path. */
+  files: Record<string, { content: string; fingerprint: string }>;
   /** The files that each pattern of an `include` matches, if the server's user can't list them. */
   patterns: Record<string, string[]>;
 }
@@ -29,16 +29,16 @@ function lentFiles(): LentFiles {
 }
 
 /** Returns a text that changes whenever the file is edited or replaced. */
-export function stampOf({ ino, size, mtimeMs }: fs.Stats): string {
+export function fingerprintOf({ ino, size, mtimeMs }: fs.Stats): string {
   return `${ino} ${size} ${mtimeMs}`;
 }
 
 const isDenied = (error: unknown) => (error as NodeJS.ErrnoException).code === 'EACCES';
 
 /** Returns false for a file in a directory that this user may not enter, because nothing is known of that file. */
-function hasChanged(file: string, stamp: string): boolean {
+function hasChanged(file: string, fingerprint: string): boolean {
   try {
-    return stampOf(fs.statSync(file)) !== stamp;
+    return fingerprintOf(fs.statSync(file)) !== fingerprint;
   } catch (error) {
     return !isDenied(error);
   }
@@ -50,7 +50,7 @@ export function readNamedFile(file: string): Buffer {
   try {
     return fs.readFileSync(file);
   } catch (error) {
-    if (copy === undefined || !isDenied(error) || hasChanged(file, copy.stamp)) throw error;
+    if (copy === undefined || !isDenied(error) || hasChanged(file, copy.fingerprint)) throw error;
     return Buffer.from(copy.content, 'base64');
   }
 }

@@ -168,7 +168,8 @@ export class Commit {
     if (isNamed && isForwarded(client)) {
       request = this.requestOf(client, command, argv, reply, earlier);
       if (client.peer !== null) client.peer.holdsReplies = true;
-      // The replicas know the write only by the name of its forwarding, and it may reach no other node than the home.
+      // The replicas know the write only by the name of its forwarding, and it may reach no other node than the
+      // gateway.
       if (stamp !== null) cluster.replyCache.record(stamp.tag, stamp.serial, stamp.mark, BEGUN, UNSURE);
     } else if (stamp !== null)
       request = { tag: stamp.tag, serial: stamp.serial, id: stamp.mark, reply: recorded!, piggyback: null };
@@ -216,11 +217,11 @@ export class Commit {
   }
 
   /** Returns true if a read that is still under way may have used a key of this write. */
-  private mayOvertake({ home }: Stamp, changes: UndoRecord | null): boolean {
+  private mayOvertake({ session }: Stamp, changes: UndoRecord | null): boolean {
     const { uncommitted, hasOlderMember } = this.cluster;
     if (changes === null || hasOlderMember) return false;
-    if (home?.hasReadAnyKey) {
-      home.hasReadAnyKey = false;
+    if (session?.hasReadAnyKey) {
+      session.hasReadAnyKey = false;
       return true;
     }
     let read: UndoRecord | null = changes;
@@ -228,7 +229,9 @@ export class Commit {
     return read !== null;
   }
 
-  /** Returns what the record of a session's write keeps: its reply, its messages and what it means for earlier reads. */
+  /**
+   * Returns what the record of a session's write keeps: its reply, its messages and what it means for earlier reads.
+   */
   private recordOf(stamp: Stamp, reply: Buffer, earlier: EarlierReads): Buffer {
     const { runner, cluster } = this;
     if (!stamp.keeps(reply.length) || runner.deferred !== null) return UNSURE;
@@ -327,8 +330,8 @@ export class Commit {
 
   /**
    * Asks other replicas to compare the keys that a command has read with their own copies (the read quorum), unless
-   * a read lease covers them. Even if no replica is asked, a command that may have seen an uncommitted write is recorded as an operation, because it must
-   * run again if that write is rolled back.
+   * a read lease covers them. Even if no replica is asked, a command that may have seen an uncommitted write is
+   * recorded as an operation, because it must run again if that write is rolled back.
    * @param failed True if the command replied with an error. The error may depend on the keys' values, or may have been
    *   raised before the keys were looked up.
    * @returns The quorum batch that the reply waits for, or null if the reply is final.
@@ -396,7 +399,7 @@ export class Commit {
     this.sentRead.replicaSet = replicaSet;
     const op = this.operations.record(quorumBatch, this.sentRead, 'read', client, argv, start, end);
     op.awaitsWrite = !hasOneKey && client.stamp !== null;
-    if (command.usesAnyKey && client.stamp?.home) client.stamp.home.hasReadAnyKey = true;
+    if (command.usesAnyKey && client.stamp?.session) client.stamp.session.hasReadAnyKey = true;
     this.order.onRanHere(client, quorumBatch, this.current.isReplicaRead, !hasOneKey);
     if (command.usesAnyKey) this.laterCommands.onScriptRan(quorumBatch);
     return quorumBatch;

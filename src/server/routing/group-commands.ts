@@ -252,7 +252,7 @@ export class GroupCommands {
       output.wake();
       if (changes === null) for (const receipt of receipts) group.requests.onConfirmed(receipt);
       // The reply rides on no later entry any more, and may still be lost with the session's home.
-      if (changes === null && isCommitted && stamp?.home === null) this.recordRead(stamp, reply);
+      if (changes === null && isCommitted && stamp?.session === null) this.recordRead(stamp, reply);
       if (!isCommitted) retract?.();
       else if (effects !== null) {
         if (turn !== null) output.runInTurn(turn, effects);

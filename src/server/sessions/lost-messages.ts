@@ -1,6 +1,6 @@
 /**
- * A home may fail between the commit of a script or transaction and the sending of its messages. The command's record
- * therefore has these messages, and the resolver publishes them again. A node that has them drops the copies
+ * A gateway may fail between the commit of a script or transaction and the sending of its messages. The command's
+ * record therefore has these messages, and the resolver publishes them again. A node that has them drops the copies
  * (`services/pubsub/repeats`).
  */
 import { denialOf } from '../../commands/core/acl-check.ts';

@@ -8,35 +8,35 @@ import { KEEP_MS } from '../../services/pubsub/kept-messages.ts';
 import type { Runner } from '../execution/runner.ts';
 import type { Completion } from '../forwarding/completion.ts';
 import { FENCE_MS } from '../forwarding/member-calls.ts';
+import type { Question, Report, Reporter } from './reporter.ts';
 import type { SessionName } from './tokens.ts';
 import { unitsOf } from './units.ts';
 import { type Evidence, incompleteWrites, placesOf, verdictsOf } from './verdicts.ts';
-import type { Question, Report, Witness } from './witness.ts';
 
 const NO_MAJORITY = new RetryableError('TRYAGAIN this node can not fence the session at the moment; ask another node');
 /** The longest wait for the election of a group's coordinator, in ms. */
 const ELECTION_MS = 4000;
-/** How long a home that seems healthy is waited for if its report might remove a doubt, in ms. */
-const HOME_MS = 250;
+/** How long a gateway that seems healthy is waited for if its report might remove a doubt, in ms. */
+const GATEWAY_MS = 250;
 const POLL_MS = 5;
 
 export class Resolver {
   private readonly runner: Runner;
   private readonly cluster: Cluster | null;
-  private readonly witness: Witness;
+  private readonly reporter: Reporter;
   private readonly completion: Completion | null;
   private readonly ownTag: number;
 
   constructor(
     runner: Runner,
     cluster: Cluster | null,
-    witness: Witness,
+    reporter: Reporter,
     completion: Completion | null,
     ownTag: number,
   ) {
     this.runner = runner;
     this.cluster = cluster;
-    this.witness = witness;
+    this.reporter = reporter;
     this.completion = completion;
     this.ownTag = ownTag;
   }
@@ -47,7 +47,7 @@ export class Resolver {
    */
   async resolve(name: SessionName, first: number, sentAt: number, requests: readonly Buffer[]): Promise<Verdict[]> {
     const { cluster, runner } = this;
-    const { tag, serial, home, coverage } = name;
+    const { tag, serial, gateway, coverage } = name;
     const units = unitsOf(runner.table, requests);
     const question = { tag, serial, from: markOf(first), sentAt };
     const members = cluster?.ring.members ?? [runner.server.nodeId];
@@ -55,7 +55,7 @@ export class Resolver {
     const [nodes, groups] = [new Map<string, Report>(), new Map<string, Report>()];
     const isRecent = runner.clock.monotonic() - sentAt < KEEP_MS;
     const evidence: Evidence = {
-      ...{ first, sentAt, home, coverage, members, owners, nodes, groups },
+      ...{ first, sentAt, gateway, coverage, members, owners, nodes, groups },
       completed: new Set(),
       mayRepublish: coverage === EVERYTHING && owners.length > 1 && isRecent && !cluster!.hasOlderMember,
       groupNames: cluster?.groups.all.map(({ name }) => name) ?? [],
@@ -66,14 +66,15 @@ export class Resolver {
     };
     const unanswered = new Set(owners);
     for (const id of owners)
-      void this.witness.ask(id, '', question).then(
+      void this.reporter.ask(id, '', question).then(
         (report) => {
           if (report !== null) nodes.set(id, report);
           unanswered.delete(id);
         },
         () => unanswered.delete(id),
       );
-    // The majority comes before the coordinators. A home that learns of a later ballot then also learns of the fence.
+    // The majority comes before the coordinators. A gateway that learns of a later ballot then also learns of the
+    // fence.
     const hasMajority = () => 2 * members.filter((id) => nodes.has(id)).length > members.length;
     await this.until(() => hasMajority() || unanswered.size === 0, FENCE_MS);
     if (!hasMajority()) throw NO_MAJORITY;
@@ -83,7 +84,7 @@ export class Resolver {
     if ((await Promise.all(asked)).includes(false)) throw NO_MAJORITY;
     const began = runner.clock.monotonic();
     const isAwaited = (id: string) =>
-      id !== home || (cluster!.peers.isHealthy(id) && runner.clock.monotonic() - began < HOME_MS);
+      id !== gateway || (cluster!.peers.isHealthy(id) && runner.clock.monotonic() - began < GATEWAY_MS);
     for (;;) {
       const { size } = unanswered;
       const verdicts = verdictsOf(units, evidence);
@@ -91,7 +92,7 @@ export class Resolver {
       await this.until(() => unanswered.size < size || ![...unanswered].some(isAwaited), FENCE_MS);
       if (unanswered.size === size) break;
     }
-    const completed = await this.completion?.complete({ lost: home, tag, serial }, incompleteWrites(evidence));
+    const completed = await this.completion?.complete({ lost: gateway, tag, serial }, incompleteWrites(evidence));
     return verdictsOf(units, { ...evidence, completed: completed ?? evidence.completed });
   }
 
@@ -102,7 +103,7 @@ export class Resolver {
       const id = this.cluster!.groups.named(name)?.holderId ?? '';
       if (reports.has(name) || id === '' || asked.has(id)) return reports.has(name);
       asked.add(id);
-      void this.witness.ask(id, name, question).then(
+      void this.reporter.ask(id, name, question).then(
         (report) => {
           if (report === null) asked.delete(id);
           else reports.set(name, report);

@@ -9,12 +9,12 @@ import type { SessionService, Verdict } from '../../services/context.ts';
 import { KEEP_MS } from '../../services/pubsub/kept-messages.ts';
 import type { Runner } from '../execution/runner.ts';
 import type { Fencing } from '../forwarding/fencing.ts';
-import { Homes, type Records } from './homes.ts';
+import { Gateway, type Records } from './gateway.ts';
+import { Holders } from './holders.ts';
 import { publishLostMessages } from './lost-messages.ts';
-import { Placement } from './placement.ts';
+import { Reporter } from './reporter.ts';
 import { Resolver } from './resolver.ts';
 import { readToken, tokenOf } from './tokens.ts';
-import { Witness } from './witness.ts';
 
 const NEEDS_SESSION = new ReplyError('ERR send DYNAMO SESSION on this connection first');
 const OWN_SESSION = new ReplyError('ERR a session can not be resolved on its own connection');
@@ -23,17 +23,17 @@ const DRIFT = 1.01;
 const COUNTED_AS = { AGAIN: 'again', REPUBLISH: 'again', SKIPPED: 'skipped', DOUBT: 'doubt' } as const;
 
 export class Sessions implements SessionService {
-  readonly homes: Homes;
+  readonly gateway: Gateway;
   readonly verdicts = { reply: 0, again: 0, skipped: 0, doubt: 0 };
   private readonly runner: Runner;
   private readonly cluster: Cluster | null;
   private readonly records: Records;
-  private readonly placement: Placement;
+  private readonly holders: Holders;
   private readonly resolver: Resolver;
 
   /**
    * @param maxBytes the memory for each kind of record on a node without peers. A cluster has the records already.
-   * @param dismiss see `Homes`
+   * @param dismiss see `Gateway`
    */
   constructor(
     runner: Runner,
@@ -49,31 +49,31 @@ export class Sessions implements SessionService {
       replyCache: new ReplyCache(monotonic, maxBytes),
       fences: new Fences(monotonic, maxBytes, false),
     };
-    this.placement = new Placement(runner, cluster);
-    this.homes = new Homes(runner, cluster, this.records, this.placement, dismiss);
-    const witness = new Witness(runner, cluster, this.records, this.placement, this.homes);
-    this.resolver = new Resolver(runner, cluster, witness, routing?.fencing.completion ?? null, this.homes.tag);
+    this.holders = new Holders(runner, cluster);
+    this.gateway = new Gateway(runner, cluster, this.records, this.holders, dismiss);
+    const reporter = new Reporter(runner, cluster, this.records, this.holders, this.gateway);
+    this.resolver = new Resolver(runner, cluster, reporter, routing?.fencing.completion ?? null, this.gateway.tag);
   }
 
   get coverage(): number {
-    return this.homes.coverage;
+    return this.gateway.coverage;
   }
 
   get stats(): SessionService['stats'] {
     const { replyCache, fences } = this.records;
     const receipts = this.cluster?.groups.all.reduce((sum, { requests }) => sum + requests.table.bytes, 0) ?? 0;
     return {
-      open: this.homes.clients.size,
-      opened: this.homes.opened,
+      open: this.gateway.clients.size,
+      opened: this.gateway.opened,
       bytes: replyCache.bytes + fences.bytes + receipts,
     };
   }
 
   open(client: Client): string {
     const { server, store } = this.runner;
-    this.placement.observe();
-    const { tag, serial, coverage } = this.homes.open(client);
-    return tokenOf({ home: server.nodeId, tag, serial, coverage }, client.user!.name, store.tokens);
+    this.holders.observe();
+    const { tag, serial, coverage } = this.gateway.open(client);
+    return tokenOf({ gateway: server.nodeId, tag, serial, coverage }, client.user!.name, store.tokens);
   }
 
   resolve(
@@ -111,7 +111,7 @@ export class Sessions implements SessionService {
   cron(): void {
     this.records.replyCache.sweep();
     this.records.fences.sweep();
-    this.placement.observe();
-    this.homes.sweep();
+    this.holders.observe();
+    this.gateway.sweep();
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Decides from the witnesses' reports what has become of each unanswered request of a session. These functions only read.
+ * Decides from the members' reports what has become of each unanswered request of a session. These functions only read.
  *
  * Invariant: a request that may write gets `AGAIN` or `SKIPPED` only if every node that could know of its write has
  * reported, has forgotten nothing since the request was sent, and accepts no write of the session any more.
@@ -21,8 +21,8 @@ import { splitDeadline } from '../../commands/collections/undelivered-pops.ts';
 import { ALL_KEYS, EVERYTHING, markOf } from '../../connection/stamp.ts';
 import type { Verdict } from '../../services/context.ts';
 import { splitReads } from '../forwarding/backup-reply.ts';
+import type { Report } from './reporter.ts';
 import type { Unit } from './units.ts';
-import type { Report } from './witness.ts';
 
 const OK = Buffer.from('+OK\r\n');
 const QUEUED = Buffer.from('+QUEUED\r\n');
@@ -34,13 +34,13 @@ export interface Evidence {
   /** The number of the first request, and a time before which it was not sent. */
   readonly first: number;
   readonly sentAt: number;
-  readonly home: string;
+  readonly gateway: string;
   readonly coverage: number;
   /** True if every node would notice that a message of these requests is published again. */
   readonly mayRepublish: boolean;
   /** The marks of the writes that their takers have completed (`server/forwarding/completion`). */
   readonly completed: ReadonlySet<number>;
-  /** True if the home has no other members, and still runs the process that has opened the session. */
+  /** True if the gateway has no other members, and still runs the process that has opened the session. */
   readonly isAlone: boolean;
   readonly members: readonly string[];
   readonly owners: readonly string[];
@@ -90,7 +90,7 @@ export function verdictsOf(units: readonly Unit[], evidence: Evidence): Verdict[
 /** @param at returns the records of the request at a position, or with the offset 1 those of its put-back */
 function outcomeOf(unit: Unit, at: (position: number, offset?: number) => Recorded[], evidence: Evidence): Verdict {
   const effectsAt = (position: number, offset = 0) => at(position, offset).filter(({ kind }) => kind !== READ);
-  // If the home has refused the `MULTI`, the commands behind it have run one by one.
+  // If the gateway has refused the `MULTI`, the commands behind it have run one by one.
   for (let i = unit.first; i < unit.last; i++) if (effectsAt(i).length > 0) return 'DOUBT';
   const own = effectsAt(unit.last);
   if (own.some(({ kind }) => kind === EMPTY_HANDED)) return 'AGAIN';
@@ -100,8 +100,8 @@ function outcomeOf(unit: Unit, at: (position: number, offset?: number) => Record
   if (reply === null || !unit.isBlocking) return reply ?? 'DOUBT';
   const putBack = effectsAt(unit.last, 1);
   if (putBack.length > 0) return (replyOf(unit, putBack, evidence)?.[0] ?? ERROR) === ERROR ? 'DOUBT' : 'AGAIN';
-  const homeSince = evidence.nodes.get(evidence.home)?.completeSince ?? Number.POSITIVE_INFINITY;
-  if (homeSince <= evidence.sentAt && at(unit.last, 1).length === 0) return splitDeadline(reply)[1];
+  const gatewaySince = evidence.nodes.get(evidence.gateway)?.completeSince ?? Number.POSITIVE_INFINITY;
+  if (gatewaySince <= evidence.sentAt && at(unit.last, 1).length === 0) return splitDeadline(reply)[1];
   // A node that has not reported may have put the items back, and they would then be delivered twice.
   const isInGroup = evidence.groupOf(unit.keys[0]) !== '';
   const poppedAt = own.reduce((latest, record) => Math.min(latest, record.at), Number.POSITIVE_INFINITY);
@@ -114,7 +114,8 @@ function replyOf({ keys }: Unit, records: readonly Recorded[], evidence: Evidenc
   const known = records.filter(({ reply }) => reply.length > 0);
   const final = known.findLast(({ kind }) => kind === FINAL);
   if (final !== undefined) return final.reply;
-  // The home may have dropped its own copy, and have committed a competing write with the replicas that lack this one.
+  // The gateway may have dropped its own copy, and have committed a competing write with the replicas that lack this
+  // one.
   const taken = known.filter(({ kind }) => kind === TAKEN);
   const isEnough = taken.length > 1 && keys.every((key) => taken.length >= evidence.minimumOf(key));
   const isComplete = taken.length > 0 && (evidence.completed.has(taken[0].id) || breaks.trustsOneReplica);
@@ -151,7 +152,7 @@ export function incompleteWrites({ nodes }: Evidence): Map<string, number[]> {
 /** Returns true if the reports would have a record of any effect that the unit has had since this time. */
 function wouldShow(unit: Unit, since: number, evidence: Evidence): boolean {
   const { effect, mayHaveNote } = unit;
-  const { nodes, groups, home, owners, members, isAlone } = evidence;
+  const { nodes, groups, gateway, owners, members, isAlone } = evidence;
   const isComplete = (report: Report | undefined) =>
     report !== undefined && (report.completeSince <= since || breaks.ignoresReach);
   const reports = [...nodes.values(), ...groups.values()];
@@ -160,12 +161,12 @@ function wouldShow(unit: Unit, since: number, evidence: Evidence): boolean {
     reports.every(({ signature }) => signature === reports[0].signature) &&
     reports.some(({ stableSince }) => stableSince <= since);
   const isRecorded = effect === 'keys' || (effect === 'found' && evidence.coverage === EVERYTHING);
-  if (effect === 'unknown' || (!isRecorded && !isAlone) || !isStable || !owners.includes(home)) return false;
+  if (effect === 'unknown' || (!isRecorded && !isAlone) || !isStable || !owners.includes(gateway)) return false;
   if (mayHaveNote && 2 * members.filter((id) => isComplete(nodes.get(id))).length <= members.length) return false;
   const showsOrdinary = () =>
     owners.length === 1
-      ? isAlone && isComplete(nodes.get(home))
-      : evidence.coverage >= ALL_KEYS && owners.every((id) => id === home || isComplete(nodes.get(id)));
+      ? isAlone && isComplete(nodes.get(gateway))
+      : evidence.coverage >= ALL_KEYS && owners.every((id) => id === gateway || isComplete(nodes.get(id)));
   return [...placesOf(unit, evidence)].every((group) =>
     group === '' ? showsOrdinary() : isComplete(groups.get(group)),
   );

@@ -1,8 +1,10 @@
 /**
- * Keeps the errors of a failing home from the client of a session, for as long as another node may do better.
+ * Keeps the errors of a failing gateway from the client of a session, for as long as another node may do better.
  *
- * - While the home can't renew its sessions, it may be the one that is cut off. The error waits, and the client can leave.
- * - If the home is renewed and `DYNAMO RESOLVE` could settle every unanswered request, the connection is closed instead.
+ * - While the gateway can't validate its sessions, it may be the one that is cut off. The error waits, and the client
+ *   can leave.
+ * - If the gateway is validated and `DYNAMO RESOLVE` could settle every unanswered request, the connection is closed
+ *   instead.
  * - Otherwise the client gets the error, as it would without a session.
  */
 import * as errors from '../../base/errors.ts';
@@ -10,7 +12,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { ReplyPlaceholder } from '../../connection/client.ts';
 import type { Session, Stamp } from '../../connection/stamp.ts';
 import type { Runner } from '../execution/runner.ts';
-import { HOLD_MS, type Renewal } from './renewal.ts';
+import { HOLD_MS, type Validation } from './validation.ts';
 
 const textsOf = (...list: errors.ReplyError[]) => new Set(list.map((error) => errors.errorBytes(error).latin1Slice()));
 const DOUBTS = textsOf(errors.MAY_HAVE_RUN, errors.TOO_FEW_COPIES);
@@ -39,28 +41,28 @@ export class WithheldErrors {
   private withheld: Withheld[] = [];
   private readonly runner: Pick<Runner, 'output' | 'clock' | 'timers'>;
   private readonly cluster: Cluster;
-  private readonly renewal: Renewal;
+  private readonly validation: Validation;
   private readonly close: (session: Session) => void;
 
   /** @param close ends the session's connection */
   constructor(
     runner: Pick<Runner, 'output' | 'clock' | 'timers'>,
     cluster: Cluster,
-    renewal: Renewal,
+    validation: Validation,
     close: (session: Session) => void,
   ) {
     this.runner = runner;
     this.cluster = cluster;
-    this.renewal = renewal;
+    this.validation = validation;
     this.close = close;
     runner.output.withholds = (placeholder, error) => this.withholds(placeholder, error);
   }
 
   private withholds(placeholder: ReplyPlaceholder, error: Buffer): boolean {
-    const { home, isCovered, isPart, wasWithheld } = placeholder.stamp!;
-    if (home === null || !isCovered || isPart || wasWithheld || error.length > MAX_ERROR_BYTES) return false;
+    const { session, isCovered, isPart, wasWithheld } = placeholder.stamp!;
+    if (session === null || !isCovered || isPart || wasWithheld || error.length > MAX_ERROR_BYTES) return false;
     const text = error.latin1Slice();
-    if ((!DOUBTS.has(text) && !REFUSALS.has(text)) || !isOpen(home) || this.renewal.isIsolated) return false;
+    if ((!DOUBTS.has(text) && !REFUSALS.has(text)) || !isOpen(session) || this.validation.isIsolated) return false;
     // A read that has failed only because this node has lost its ballot succeeds when it is sent again.
     const isLostRead = placeholder.replaces === 'read' && text.includes(errors.NO_GROUP_COORDINATOR.message);
     // So does a command whose coordinator has just returned, and still takes the other replicas for dead.
@@ -68,7 +70,7 @@ export class WithheldErrors {
     placeholder.isWithheld = placeholder.stamp!.wasWithheld = true;
     const at = this.runner.clock.monotonic();
     this.withheld.push({ placeholder, error, wantsVerdict: DOUBTS.has(text) || isLostRead || isOutdated, at });
-    this.renewal.expire();
+    this.validation.expire();
     this.runner.timers.stir?.();
     return true;
   }
@@ -76,16 +78,16 @@ export class WithheldErrors {
   sweep(): void {
     if (this.withheld.length === 0) return;
     const { output, clock, timers } = this.runner;
-    const [now, { isIsolated, isCurrent }] = [clock.monotonic(), this.renewal];
+    const [now, { isIsolated, isCurrent }] = [clock.monotonic(), this.validation];
     const outages = this.cluster.groups.all.flatMap(({ unservedMs }) => unservedMs ?? []);
     const isElecting = outages.some((ms) => ms < HOLD_MS);
     for (const entry of this.withheld.splice(0)) {
       const { placeholder, error, wantsVerdict, at } = entry;
       const stamp = placeholder.stamp!;
-      const mayHope = isOpen(stamp.home!) && !isIsolated && now - at < HOLD_MS;
+      const mayHope = isOpen(stamp.session!) && !isIsolated && now - at < HOLD_MS;
       if (mayHope && (!isCurrent || (wantsVerdict && isElecting))) this.withheld.push(entry);
       else {
-        if (mayHope && wantsVerdict && outages.length === 0 && this.canBeSettled(stamp)) this.close(stamp.home!);
+        if (mayHope && wantsVerdict && outages.length === 0 && this.canBeSettled(stamp)) this.close(stamp.session!);
         placeholder.isWithheld = false;
         output.fill(placeholder, error);
       }
@@ -94,9 +96,9 @@ export class WithheldErrors {
   }
 
   /** Returns true if the loss of the connection would leave neither this request nor a later one in doubt. */
-  private canBeSettled({ mark, home }: Stamp): boolean {
-    if (home!.lastUncovered >= mark) return false;
-    return home!.lastOrdinary < mark || this.areAllHealthy;
+  private canBeSettled({ mark, session }: Stamp): boolean {
+    if (session!.lastUncovered >= mark) return false;
+    return session!.lastOrdinary < mark || this.areAllHealthy;
   }
 
   private get areAllHealthy(): boolean {

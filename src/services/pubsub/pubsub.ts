@@ -350,7 +350,7 @@ export class Channels {
   private broadcast(channel: string, message: string, source: Source): void {
     const { connection, stamp } = source;
     const { relay, cluster } = this;
-    const session = stamp?.home ?? null;
+    const session = stamp?.session ?? null;
     const name =
       source.name ??
       (session && { session: session.name, mark: stamp!.mark, index: stamp!.published++, isCopy: false });
@@ -413,7 +413,9 @@ export class Channels {
       this.deliveryAcks!.expect(null, connection);
   }
 
-  /** Sends a marker to the nodes that expect it, or a message to those with subscribers that do not get it in a batch. */
+  /**
+   * Sends a marker to the nodes that expect it, or a message to those with subscribers that do not get it in a batch.
+   */
   private sendToSubscribers(kind: Kind | Mark, { number, connection, channel, message, name }: Arrival): void {
     const isMarker = kind === BEGIN || kind === END;
     const acks = isMarker || connection === NO_CONNECTION ? null : this.deliveryAcks;

@@ -12,12 +12,12 @@ import { hash } from 'node:crypto';
 import { ByteReader, encode } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_SCRIPT, FORGET_SCRIPTS, loadStamps, OFFER_SCRIPTS, TELL_SCRIPT } from '../../cluster/bus/rpc-types.ts';
+import { ASK_SCRIPT, FORGET_SCRIPTS, loadIdList, OFFER_SCRIPTS, TELL_SCRIPT } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { START_MS } from '../../cluster/readiness/startup-gate.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Engine } from '../../ports/engine.ts';
-import { latestOf, type Stamps } from './load-history.ts';
+import { type LoadIds, latestOf } from './load-history.ts';
 import { type Offer, ScriptOffers } from './script-offers.ts';
 import type { KnownScript, ScriptStore } from './script-store.ts';
 
@@ -63,7 +63,7 @@ export class ScriptExchange {
 
   async open(engine: Pick<Engine, 'getMeta' | 'setMeta'>): Promise<void> {
     const stored = await engine.getMeta(FLOORS_KEY);
-    if (stored !== null) this.cache.flush(loadStamps.read(new ByteReader(stored)));
+    if (stored !== null) this.cache.flush(loadIdList.read(new ByteReader(stored)));
     this.engine = engine;
   }
 
@@ -103,8 +103,8 @@ export class ScriptExchange {
   // ------------------------------------------------------------------ scripts
 
   /** Sends a script that is new at this node to the peers. */
-  broadcast({ sha, source, stamps }: KnownScript, isLoaded: boolean): void {
-    const question = { isLoaded, script: { source, stamps } };
+  broadcast({ sha, source, loadIds }: KnownScript, isLoaded: boolean): void {
+    const question = { isLoaded, script: { source, loadIds } };
     // A peer that misses the script of an `EVAL` requests it when it needs it.
     const onFailure = () => isLoaded && this.offers.offer(sha);
     for (const peer of this.peers()) this.cluster.rpc.call(peer, TELL_SCRIPT, question, ANSWER_MS).catch(onFailure);
@@ -129,26 +129,29 @@ export class ScriptExchange {
     const { cache } = this;
     const source = isEval ? cache.sourceOf(sha) : cache.get(sha)?.source;
     if (source === undefined) return { how: MISSING, script: null };
-    return { how: cache.isLoaded(sha) ? LOADED : EVALUATED, script: { source, stamps: cache.get(sha)?.stamps ?? [] } };
+    return {
+      how: cache.isLoaded(sha) ? LOADED : EVALUATED,
+      script: { source, loadIds: cache.get(sha)?.loadIds ?? [] },
+    };
   }
 
   /** Caches the script that a peer has sent, and returns true, unless it is flushed and no `EVAL` waits for it. */
   private takeScript(
     peer: Peer,
-    { source, stamps }: Pick<KnownScript, 'source' | 'stamps'>,
+    { source, loadIds }: Pick<KnownScript, 'source' | 'loadIds'>,
     isLoaded: boolean,
     isEval: boolean,
   ): boolean {
     const { cache } = this;
     const sha = hash('sha1', source);
     if (isEval) cache.put(source, false, sha, []);
-    return this.adopt(peer, { sha, source }, isLoaded, stamps) || isEval;
+    return this.adopt(peer, { sha, source }, isLoaded, loadIds) || isEval;
   }
 
-  /** Caches a script with a peer's stamps. Returns false if all of them are flushed. */
-  private adopt(peer: Peer, { sha, source }: Pick<KnownScript, 'sha' | 'source'>, isLoaded: boolean, stamps: Stamps) {
+  /** Caches a script with a peer's load ids. Returns false if all of them are flushed. */
+  private adopt(peer: Peer, { sha, source }: Pick<KnownScript, 'sha' | 'source'>, isLoaded: boolean, loadIds: LoadIds) {
     const { cache } = this;
-    const unflushed = cache.history.unflushed(stamps);
+    const unflushed = cache.history.unflushed(loadIds);
     if (unflushed.length === 0) return false;
     const isNew = isLoaded && !cache.isLoaded(sha);
     cache.put(source, isLoaded, sha, unflushed);
@@ -159,16 +162,16 @@ export class ScriptExchange {
 
   private async takeOffer(peer: Peer, { floors, scripts, isComplete }: Offer): Promise<void> {
     if (this.cache.flush(floors)) this.spreadFloors();
-    await Promise.all(scripts.map(({ sha, stamps }) => this.takeOffered(peer, sha, stamps)));
+    await Promise.all(scripts.map(({ sha, loadIds }) => this.takeOffered(peer, sha, loadIds)));
     if (isComplete) this.takenFrom.add(peer);
   }
 
-  private async takeOffered(peer: Peer, sha: string, stamps: Stamps): Promise<void> {
+  private async takeOffered(peer: Peer, sha: string, loadIds: LoadIds): Promise<void> {
     // All peers offer the same scripts to a node that has started, which fetches each source only once.
     while (this.requests.has(sha)) await this.requests.get(sha);
     const known = this.cache.get(sha);
-    if (known !== undefined) return void this.adopt(peer, known, true, stamps);
-    if (this.cache.history.unflushed(stamps).length === 0) return;
+    if (known !== undefined) return void this.adopt(peer, known, true, loadIds);
+    if (this.cache.history.unflushed(loadIds).length === 0) return;
     const request = this.request(peer, sha, false);
     const forget = () => this.requests.delete(sha);
     this.requests.set(sha, request.then(forget, forget));
@@ -191,7 +194,7 @@ export class ScriptExchange {
     // The peers get the floors only after their reports, which must not include loads that react to this flush.
     this.cache.flush(own);
     if (this.awaitsLinks) await this.waitForLinks();
-    const reports = new Map<Peer, Stamps>();
+    const reports = new Map<Peer, LoadIds>();
     const ask = async (peer: Peer) => reports.set(peer, await rpc.call(peer, FORGET_SCRIPTS, null, ANSWER_MS));
     await Promise.allSettled(this.peers().map(ask));
     // A loader's own report counts. Its further loads have followed the flush, for example in the same transaction.
@@ -205,14 +208,14 @@ export class ScriptExchange {
   }
 
   /** Returns the loads that this node has seen, beginning with its own. */
-  private report(): Stamps {
+  private report(): LoadIds {
     const { latest, seen } = this.cache.history;
     return [latest, ...seen];
   }
 
   private spreadFloors(): void {
     this.offers.offerAll();
-    const stored = encode((w) => loadStamps.write(w, this.cache.history.floors));
+    const stored = encode((w) => loadIdList.write(w, this.cache.history.floors));
     // A flush works without a disk too. After a restart, this node then has the floors only from its peers.
     this.engine?.setMeta(FLOORS_KEY, stored).catch(() => {});
   }

@@ -1,14 +1,14 @@
 /**
  * Tells each peer which loaded scripts and floors (`load-history.ts`) this node has, until the peer confirms them.
  *
- * An *offer* lists scripts by their SHA1 and stamps. The peer fetches the sources that it lacks before it responds
+ * An *offer* lists scripts by their SHA1 and load ids. The peer fetches the sources that it lacks before it responds
  * (`script-exchange.ts`), and has one offer at a time, so the size of an offer limits the bytes in flight.
  */
 import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Rpc } from '../../cluster/bus/rpc.ts';
 import { OFFER_SCRIPTS } from '../../cluster/bus/rpc-types.ts';
-import type { Stamps } from './load-history.ts';
+import type { LoadIds } from './load-history.ts';
 import { bytesOf, type ScriptStore } from './script-store.ts';
 
 /** An offer ends with the script at which the memory of its scripts reaches this many bytes. */
@@ -19,8 +19,8 @@ const OFFER_MS = 5000;
 const RETRY_MS = 250;
 
 export interface Offer {
-  readonly floors: Stamps;
-  readonly scripts: readonly { readonly sha: string; readonly stamps: Stamps }[];
+  readonly floors: LoadIds;
+  readonly scripts: readonly { readonly sha: string; readonly loadIds: LoadIds }[];
   /** True if the sender has now offered all the scripts that it had when the link came up. */
   readonly isComplete: boolean;
 }
@@ -66,7 +66,7 @@ export class ScriptOffers {
     }
   }
 
-  /** Offers the floors to all peers, and the remaining scripts too, of which a peer may know only flushed stamps. */
+  /** Offers the floors to all peers, and the remaining scripts too, of which a peer may know only flushed load ids. */
   offerAll(): void {
     for (const [peer, backlog] of this.backlogs) this.startOver(peer, backlog);
   }
@@ -114,8 +114,8 @@ export class ScriptOffers {
       backlog.shas.delete(sha);
       backlog.owed--;
       if (!cache.isLoaded(sha)) continue;
-      const { source, stamps } = cache.get(sha)!;
-      scripts.push({ sha, stamps });
+      const { source, loadIds } = cache.get(sha)!;
+      scripts.push({ sha, loadIds });
       bytes += bytesOf(source);
       if (OFFER_BYTES.isReachedBy(bytes)) break;
     }

@@ -12,7 +12,7 @@ import { outOfMemory, ReplyError } from '../../base/errors.ts';
 import { MAX_EVAL_SCRIPTS } from '../../base/limits.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { type Script, ScriptError, type ScriptVM } from '../../ports/script-vm.ts';
-import type { LoadHistory, Stamps } from './load-history.ts';
+import type { LoadHistory, LoadIds } from './load-history.ts';
 
 /**
  * The memory of a script beside its source and its compiled form, in bytes. That form is about as long as the source.
@@ -36,7 +36,7 @@ export interface KnownScript {
   readonly flags: ScriptFlags;
   readonly seesAllKeys: boolean;
   /** The loads that keep the script cached (`load-history.ts`). The `EVAL` that brings a script counts as one. */
-  stamps: Stamps;
+  loadIds: LoadIds;
 }
 
 const FLAGS = ['no-writes', 'allow-oom', 'allow-stale', 'no-cluster', 'allow-cross-slot-keys'];
@@ -153,12 +153,13 @@ export class ScriptStore {
 
   /**
    * Caches a script, and compiles it if it is new. Throws an error reply if it is invalid.
-   * @param stamps the loads that a peer has reported. Without them, a new or loaded script gets a stamp of this node.
+   * @param loadIds the loads that a peer has reported. Without them, a new or loaded script gets a load id of this
+   *   node.
    */
-  put(source: Buffer, isLoaded: boolean, sha: string, stamps?: Stamps): KnownScript {
+  put(source: Buffer, isLoaded: boolean, sha: string, loadIds?: LoadIds): KnownScript {
     const known = this.get(sha) ?? this.compile(sha, source);
-    if (stamps !== undefined || isLoaded || known.stamps.length === 0)
-      known.stamps = this.history.merge(known.stamps, stamps ?? [this.history.next()]);
+    if (loadIds !== undefined || isLoaded || known.loadIds.length === 0)
+      known.loadIds = this.history.merge(known.loadIds, loadIds ?? [this.history.next()]);
     if (this.isLoaded(sha)) return known;
     this.retired.remove(sha);
     this.evaluated.remove(sha);
@@ -174,7 +175,7 @@ export class ScriptStore {
     source.copy(own);
     try {
       const script = this.vm.compile(own.subarray(length));
-      return { sha, source: own, script, flags, seesAllKeys: seesAllKeys(own), stamps: [] };
+      return { sha, source: own, script, flags, seesAllKeys: seesAllKeys(own), loadIds: [] };
     } catch (error) {
       if (!(error instanceof ScriptError)) throw error;
       throw new ReplyError(`ERR Error compiling script (new function): ${error.message}`);
@@ -209,13 +210,13 @@ export class ScriptStore {
     }
   }
 
-  /** Retires the scripts that have no stamp above these floors. Returns true if this node's floors have changed. */
-  flush(floors: Stamps): boolean {
+  /** Retires the scripts that have no load id above these floors. Returns true if this node's floors have changed. */
+  flush(floors: LoadIds): boolean {
     return this.history.raise(floors, () => {
       for (const list of [this.loaded, this.evaluated])
         for (const known of list.bySha.values()) {
-          known.stamps = this.history.unflushed(known.stamps);
-          if (known.stamps.length === 0) this.retire(list, known);
+          known.loadIds = this.history.unflushed(known.loadIds);
+          if (known.loadIds.length === 0) this.retire(list, known);
         }
     });
   }

@@ -154,7 +154,8 @@ export class Pruner {
     const batch: RowBatch = { bytes: w.buf, puts: [], deletes: [], entryPuts: [], entryDeletes: [], entryClears: [] };
     const key = [row.db, row.pos, 0, row.key.length];
     w.rawStr(row.key);
-    // A row is deleted even if it is put again. Its value then moves to new pieces, and the old pages become empty.
+    // A row that keeps some items is deleted and inserted again, not updated. SQLite then stores the rest elsewhere, so
+    // the pages of the old, larger value become free and can be returned to the system.
     const replace = (name: RowName, encode: (() => unknown) | null) => {
       const named = [...key, ...encodeRowName(w, name)];
       batch.entryDeletes.push(named);

@@ -488,11 +488,11 @@ export class CollectionEditor {
   // ------------------------------------------------------------------ storing the result
 
   /**
-   * Completes the header of the working copy, and stores the copy as the key's packed record.
+   * Completes the header of the working copy, and stores the copy as the key's packed record. Returns its address.
    * @param seen The key's context before the event (from, to]. Null if the key had none, or if the event extends the
    *   interval in the record's header.
    */
-  storeValue(from: number, seen: Context | null): void {
+  storeValue(from: number, seen: Context | null): RecordAddress {
     const { keys, newValue, address, to, db, key, deadline, items } = this;
     const { packed } = keys;
     let start = address === NOT_PACKED ? from : packed.from(address);
@@ -515,10 +515,9 @@ export class CollectionEditor {
       if (this.tombstone !== null) keys.residents.replaceTombstone(db, this.tombstone, b);
     } else b = keys.residents.setRecordValue(db, address, deadline, newValue, 0, end);
     packed.setTimestamps(b, this.actor, start, to);
-    keys.scope.lastRecord = b;
-    keys.scope.lastFound = null;
     keys.afterRecordChange(b, (packed.flags(b) & ~(RAW | TEXT)) | COLLECTION);
     if (items.start > FIRST_ITEMS_AT) keys.stats.countIntervals(1 + countOlderIntervals(newValue, 0));
+    return b;
   }
 
   /** Adds the event (from, to] to the context of a large collection, whose tree has already changed. */

@@ -179,12 +179,12 @@ export class InPlaceEdits {
       keys.outbox.add(slot, isNew ? (seen?.hash() ?? 0) : packed.contextHash(address), context, keys.journal);
     }
     this.writeJournalRecord(isNew, from, seen);
-    editor.storeValue(from, seen);
+    const written = editor.storeValue(from, seen);
     if (keys.undoLog.isRecording) {
-      const change = keys.packedUndo.noteEvent(keys.scope.lastRecord, from, to);
+      const change = keys.packedUndo.noteEvent(written, from, to);
       this.fillUndoRecord(change, isNew);
       if (isNew) change.covers = seen;
-    } else if (keys.packedUndo.proxyOf(keys.scope.lastRecord)?.changes) keys.ownEvents.lastUnrecordedTimestamp = to;
+    } else if (keys.packedUndo.proxyOf(written)?.changes) keys.ownEvents.lastUnrecordedTimestamp = to;
     return true;
   }
 

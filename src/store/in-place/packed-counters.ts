@@ -144,7 +144,6 @@ export class PackedCounters {
     const from = this.record(db, address, to);
     this.writeNext(from, to);
     const written = this.store(db, address, packed.deadline(address), RAW | TEXT);
-    keys.scope.lastRecord = written;
     if (undoLog.isRecording)
       keys.packedUndo.noteEvent(written, from, to).noteIncrement(delta, runStartAt(added.buf, 0), before);
     else if (changes !== null) undoLog.continueRun(changes, runStartAt(added.buf, 0));
@@ -173,7 +172,6 @@ export class PackedCounters {
       this.keepValue(address);
       written = this.store(db, address, deadline, 0);
     }
-    keys.scope.lastRecord = written;
     if (displaced !== null) {
       const change = keys.packedUndo.noteEvent(written, from, to);
       change.fields = DEADLINE_ONLY;

@@ -104,7 +104,6 @@ export class PackedStringEdits {
     w.copy(adds.buf, 0, adds.pos);
     finishRecord(w, at);
     const written = this.store(db, buf, keyStart, keyEnd, slot, address, from, to);
-    keys.scope.lastRecord = written;
     keys.afterRecordChange(written, (packed.flags(written) & ~TEXT) | RAW);
     if (undoLog.isRecording) keys.packedUndo.noteEvent(written, from, to).fields = additions.map(({ field }) => field);
     else if (keys.packedUndo.proxyOf(written)?.changes) keys.ownEvents.lastUnrecordedTimestamp = to;

@@ -4,6 +4,7 @@
  * writes of an actor away from a key's full state. They must do exactly what the general path does
  * (`sim/twin-stores.ts`).
  */
+
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { EDITS_BEFORE_FOLD } from '../../base/limits.ts';
@@ -14,6 +15,7 @@ import { Side } from '../../sim/sides.ts';
 import { oneOf, playTwins, SLOT, type Step, stateOf, stepsOf } from '../../sim/twin-stores.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
+import { HAS_CONTEXT } from '../memory/packed-records.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { applyRecord } from '../write/replica-check.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
@@ -154,4 +156,42 @@ for (const lines of [
       assert.ok(isPacked(replica));
       assert.deepEqual([fingerprint(stateOf(replica)), keys.databases[0].keys], [expected, 1]);
     }
+  });
+
+/** Returns what the packed record of `k` holds, apart from its place in this node's memory and its use. */
+function recordOf({ store: { keys } }: Side): unknown {
+  const { packed } = keys;
+  const address = packed.findKey(0, 'k');
+  assert.notEqual(address, NOT_PACKED);
+  const value = packed.bytes(address).latin1Slice(packed.valueStart(address), packed.valueEnd(address));
+  const hasContext = (packed.flags(address) & HAS_CONTEXT) !== 0;
+  return [value, hasContext, packed.deadline(address), packed.contextHash(address), packed.checksum(address)];
+}
+
+for (const lines of [
+  ['SET k a', 'SET k b PX 900', 'SET k c'],
+  ['SET k a', 'EXPIRE k 500', 'SET k b', 'SET k c'],
+  ['INCR k', 'INCRBY k 5', 'EXPIRE k 500', 'DECR k', 'PERSIST k'],
+  ['SETBIT k 3 1', 'SETBIT k 900 1', 'SETBIT k 3 0'],
+  ['HSET k a 1 b 2', 'HSET k a 3', 'HDEL k b', 'EXPIRE k 500'],
+  ['RPUSH k a b c', 'LPOP k', 'DEL k', 'ZADD k 1 a 2 b', 'ZREM k a'],
+])
+  test(`${lines.join(', ')} leaves the same record at the coordinator, at a replica and after a replay`, async () => {
+    const time = new VirtualTime();
+    const during = <T>(work: Promise<T>) => time.until(work, 10_000);
+    const engine = new MemoryEngine();
+    const [coordinator, replica] = [await Side.open(1, time), await Side.open(2, time, false, engine)];
+    const { keys, journal } = replica.store;
+    for (const line of lines) {
+      coordinator.run(line);
+      for (const { record } of coordinator.made.splice(0)) {
+        const before = keys.contextHashOf(keys.databases[0], Buffer.from('k'), 0, 1, SLOT, false);
+        assert.equal(applyRecord(keys, record, 0, record.length, before, false), null);
+      }
+      if (line !== 'DEL k') assert.deepEqual(recordOf(replica), recordOf(coordinator), line);
+    }
+    await during(journal.flush());
+    const replayed = await during(Side.open(2, time, false, engine));
+    await during(replayed.store.keys.catchUpAll());
+    assert.deepEqual(recordOf(replayed), recordOf(coordinator));
   });

@@ -44,7 +44,9 @@ export class SharedStrings {
     return this.canContinue(address, keys.actor, valueBytes) && keys.canFollow(keys.actor, this.interval.to);
   }
 
-  /** Overwrites the string with buf[start, end) and journals the event, whose timestamp is `to`. */
+  /**
+   * Overwrites the string with buf[start, end) and journals the event, whose timestamp is `to`. Returns its address.
+   */
   set(
     db: Database,
     address: RecordAddress,
@@ -53,7 +55,7 @@ export class SharedStrings {
     buf: Buffer,
     start: number,
     end: number,
-  ): void {
+  ): RecordAddress {
     const { keys } = this;
     const { packed, journal, undoLog } = keys;
     const displaced = undoLog.isRecording ? packed.entries(address) : null;
@@ -72,8 +74,8 @@ export class SharedStrings {
     w.copy(buf, start, end);
     finishRecord(w, at);
     const written = this.store(db, address, keys.actor, to, deadline, buf, start, end);
-    keys.scope.lastRecord = written;
     if (displaced !== null) keys.packedUndo.noteEvent(written, from, to).noteOverwrite(displaced, REGISTER_ONLY);
+    return written;
   }
 
   /**

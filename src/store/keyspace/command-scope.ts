@@ -46,7 +46,7 @@ export class CommandScope {
   alsoMissing: readonly KeyPlace[] = [];
   /** The object that the latest lookup found, or null. For a single-key command this is the command's key. */
   lastFound: StoredKey | null = null;
-  /** The packed record that the latest lookup found, or NOT_PACKED. If set, it takes precedence over `lastFound`. */
+  /** The packed record that was last found or written, or NOT_PACKED. If set, it takes precedence over `lastFound`. */
   lastRecord: RecordAddress = NOT_PACKED;
   /**
    * The timestamp interval (from, to] of the latest write that `EventWriter` applied to a key's full state. The fast

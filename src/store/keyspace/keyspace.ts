@@ -613,6 +613,7 @@ export class Keyspace {
    * @param flags the flags to store in the record
    */
   afterRecordChange(address: RecordAddress, flags: number): void {
+    this.scope.lastRecord = address;
     this.stats.events++;
     if (flags & COUNTED_EXPIRES) this.residents.scheduleExpiryCheck(address, this.packed.deadline(address));
     this.listener.onKeyChanged?.(this.packed.db(address), this.packed.key(address));

@@ -62,6 +62,7 @@ export class StringWriter {
   /**
    * Sets a packed string in place, as a fast path of `set`. The key is buf[keyStart, keyEnd), and the value is
    * buf[valueStart, valueEnd). Returns false, with nothing changed, if the caller must use `set`.
+   * @param looks The flags RAW and TEXT of the new value, which decide what `OBJECT ENCODING` shows.
    */
   setBytes(
     db: Database,
@@ -72,6 +73,7 @@ export class StringWriter {
     valueStart: number,
     valueEnd: number,
     deadline: number,
+    looks = 0,
   ): boolean {
     const { keys } = this;
     if (!isPackable(keyEnd - keyStart, valueEnd - valueStart)) return false;
@@ -92,7 +94,8 @@ export class StringWriter {
       if (flags & HAS_CONTEXT) {
         if (!keys.sharedStrings.canSet(address, valueEnd - valueStart)) return false;
         to = this.keys.clock.next();
-        keys.sharedStrings.set(db, address, to, deadline, buf, valueStart, valueEnd);
+        address = keys.sharedStrings.set(db, address, to, deadline, buf, valueStart, valueEnd);
+        packed.setFlags(address, packed.flags(address) | looks);
         return true;
       }
       if (flags & COLLECTION || !keys.canFollow(packed.actor(address), from)) return false;
@@ -125,8 +128,7 @@ export class StringWriter {
       valueStart,
       valueEnd,
     );
-    keys.scope.lastRecord = address;
-    keys.afterRecordChange(address, packed.flags(address) & ~(RAW | TEXT | COUNTER));
+    keys.afterRecordChange(address, (packed.flags(address) & ~(RAW | TEXT | COUNTER)) | looks);
     if (undoLog.isRecording) keys.packedUndo.noteEvent(address, from, to).noteOverwrite(displaced, REGISTER_ONLY);
     return true;
   }
@@ -153,9 +155,7 @@ export class StringWriter {
     const start = scratch.pos;
     scratch.bytes(value);
     const deadline = address === NOT_PACKED ? 0 : packed.deadline(address);
-    if (!this.setBytes(db, scratch.buf, 0, start, slot, start, scratch.pos, deadline)) return false;
-    packed.setFlags(keys.scope.lastRecord, packed.flags(keys.scope.lastRecord) | RAW);
-    return true;
+    return this.setBytes(db, scratch.buf, 0, start, slot, start, scratch.pos, deadline, RAW);
   }
 
   /**
@@ -195,7 +195,6 @@ export class StringWriter {
     const start = address === NOT_PACKED ? to : packed.from(address) + 1;
     recordStep(keys.journal.w, db.index, buf, keyStart, keyEnd, me, to, from, start, result);
     address = this.putCounter(db, address, buf, keyStart, keyEnd, slot, me, start, to, result);
-    keys.scope.lastRecord = address;
     if (keys.undoLog.isRecording)
       keys.packedUndo.noteEvent(address, from, to).noteIncrement(delta, start, start === to ? 0 : from);
     else keys.undoLog.continueRun(keys.packedUndo.proxyOf(address)?.changes ?? null, start);
@@ -239,11 +238,10 @@ export class StringWriter {
   setRecordDeadline(db: Database, address: RecordAddress, deadline: number): boolean {
     const { keys } = this;
     const { packed } = keys;
-    const looks = packed.flags(address) & (RAW | TEXT);
-    if (!keys.isSoleMember || packed.flags(address) & HAS_ENTRIES || !this.rewriteBytes(db, address, deadline, null))
-      return keys.counters.setDeadline(db, address, deadline);
-    packed.setFlags(keys.scope.lastRecord, packed.flags(keys.scope.lastRecord) | looks);
-    return true;
+    const mayRewrite = keys.isSoleMember && (packed.flags(address) & HAS_ENTRIES) === 0;
+    return (
+      (mayRewrite && this.rewriteBytes(db, address, deadline, null)) || keys.counters.setDeadline(db, address, deadline)
+    );
   }
 
   /** Overwrites a packed string with `value` and `deadline` through `setBytes`. A null `value` keeps the old value. */
@@ -254,7 +252,8 @@ export class StringWriter {
     const keyEnd = scratch.pos;
     if (value !== null) scratch.rawStr(value);
     else scratch.copy(packed.bytes(address), packed.valueStart(address), packed.valueEnd(address));
-    return this.setBytes(db, scratch.buf, 0, keyEnd, packed.slot(address), keyEnd, scratch.pos, deadline);
+    const looks = value === null ? packed.flags(address) & (RAW | TEXT) : 0;
+    return this.setBytes(db, scratch.buf, 0, keyEnd, packed.slot(address), keyEnd, scratch.pos, deadline, looks);
   }
 
   /**

@@ -1,5 +1,7 @@
 // @isolation simulated
-/** Programs on the real client core run each write once, and the checkers notice each rule of sessions that is left out. */
+/**
+ * Programs on the real client core run each write once, and the checkers notice each rule of sessions that is left out.
+ */
 import assert from 'node:assert/strict';
 import type { Break } from '../../../base/planted-bugs.ts';
 import { problemsOf } from '../../checkers/verdict.ts';
@@ -18,7 +20,7 @@ tieredTest('random runs with sessions pass', async () => {
 /** A bug must show within this many seeds of its fault. */
 const MAX_SEEDS = 10;
 const BUGS: [Break, SessionFault, string, RegExp, Partial<SessionPlan>?][] = [
-  ['skipsRenewal', 'late-requests', GROUP, /each write runs once|twice/],
+  ['skipsValidation', 'late-requests', GROUP, /each write runs once|twice/],
   ['ignoresReach', 'forgetful', ORDINARY, /each write runs once|twice/],
   ['trustsOneReplica', 'lone-copy', ORDINARY, /two increments|twice/],
   ['ignoresLaterWrite', 'lone-copy', ORDINARY, /two increments|twice/],

@@ -14,12 +14,12 @@ const CALM_MS = 15_000;
 class Said {
   readonly lines: string[] = [];
   readonly print = (line: string) => {
-    if (/ (warn|error) .*(identity|same node id|later session|no link)/.test(line)) this.lines.push(line);
+    if (/ (warn|error) .*(identity|same node id|later generation|no link)/.test(line)) this.lines.push(line);
   };
 }
 
-function sessionOf(s: Scene, m: Machine): number {
-  return s.parts(m).membership.gossip.self.facts.session;
+function generationOf(s: Scene, m: Machine): number {
+  return s.parts(m).membership.gossip.self.facts.generation;
 }
 
 longTest('a copy of a node that runs is refused, gives way, and disturbs nobody', async () => {
@@ -32,7 +32,7 @@ longTest('a copy of a node that runs is refused, gives way, and disturbs nobody'
     copy.member = false;
     copy.disk.copy(one.disk);
     const links = () => [one, two, three].map((m) => s.parts(m).bus.stats.links);
-    const [session, before] = [sessionOf(s, one), links()];
+    const [generation, before] = [generationOf(s, one), links()];
     void cluster.start(copy);
     for (let i = 0; i < 40; i++) {
       assert.equal((await s.ask(two, 'incr', ['INCR', 'c1'])).result, 'ok');
@@ -41,12 +41,12 @@ longTest('a copy of a node that runs is refused, gives way, and disturbs nobody'
     assert.ok(s.parts(copy).membership.duplicateNode.hasGivenWay);
     const { message } = (await cluster.ask(copy, ['SET', 'c2', 'x'])) as { message: string };
     assert.match(message, /CLUSTERDOWN another server runs with the identity of this node/);
-    const sessionOfCopy = sessionOf(s, copy);
+    const generationOfCopy = generationOf(s, copy);
     said.lines.length = 0;
     await s.sleep(CALM_MS);
     assert.deepEqual(said.lines, [], 'it has been said');
     assert.deepEqual(links(), before, 'no link was made anew');
-    assert.deepEqual([sessionOf(s, one), sessionOf(s, copy)], [session, sessionOfCopy]);
+    assert.deepEqual([generationOf(s, one), generationOf(s, copy)], [generation, generationOfCopy]);
     assert.equal(s.parts(one).bus.setup.twin, `${copy.host}:16379`, 'status can name it');
     // the one that stays may be started again: the copy does not take its place
     cluster.kill(one);

@@ -297,7 +297,7 @@ longTest('the only replica of its keys may start on a snapshot', () => {
 });
 
 for (const [i, role] of ['the coordinator', 'another replica'].entries())
-  test(`a tombstone stays for as long as ${role} fails to save its stamp`, () => {
+  test(`a tombstone stays for as long as ${role} fails to save its watermark`, () => {
     const s = new Rollback();
     return s.cluster.play(async () => {
       const homes = await s.write();

@@ -20,10 +20,10 @@ import { until } from '../../ports/clock.ts';
 import type { Runner } from '../execution/runner.ts';
 import { recordedReply } from '../forwarding/backup-reply.ts';
 import { FENCE_MS, MemberCalls } from '../forwarding/member-calls.ts';
-import type { Homes, Records } from './homes.ts';
-import type { Placement } from './placement.ts';
+import type { Gateway, Records } from './gateway.ts';
+import type { Holders } from './holders.ts';
 
-/** How long a witness waits for its own writes of the session, and how often it looks, in ms. */
+/** How long a reporter waits for its own writes of the session, and how often it looks, in ms. */
 const FINISH_MS = FENCE_MS / 2;
 const POLL_MS = 2;
 
@@ -38,9 +38,9 @@ export interface Question {
 
 /** The times of a question and of a report are on the monotonic clock of the node that has them. */
 export interface Report {
-  /** The witness lacks no record of a command that has run after this time. */
+  /** The reporter lacks no record of a command that has run after this time. */
   readonly completeSince: number;
-  /** The witness's placement, and since when it has held. */
+  /** The hash of the reporter's `Holders`, and since when they are the same. */
   readonly signature: number;
   readonly stableSince: number;
   readonly records: readonly Recorded[];
@@ -48,20 +48,20 @@ export interface Report {
 
 type Answer = Output<typeof ASK_OUTCOMES.answer>;
 
-export class Witness {
+export class Reporter {
   private readonly runner: Runner;
   private readonly cluster: Cluster | null;
   private readonly records: Records;
-  private readonly placement: Placement;
-  private readonly homes: Homes;
+  private readonly holders: Holders;
+  private readonly gateway: Gateway;
   private readonly calls: MemberCalls<typeof ASK_OUTCOMES.question, typeof ASK_OUTCOMES.answer> | null;
 
-  constructor(runner: Runner, cluster: Cluster | null, records: Records, placement: Placement, homes: Homes) {
+  constructor(runner: Runner, cluster: Cluster | null, records: Records, holders: Holders, gateway: Gateway) {
     this.runner = runner;
     this.cluster = cluster;
     this.records = records;
-    this.placement = placement;
-    this.homes = homes;
+    this.holders = holders;
+    this.gateway = gateway;
     const answer = async ({ group, tag, serial, from, spanMs }: Output<typeof ASK_OUTCOMES.question>) => {
       const report = await this.testify(group, { tag, serial, from, sentAt: runner.clock.monotonic() - spanMs });
       return withAges(report, runner.clock.monotonic());
@@ -90,11 +90,12 @@ export class Witness {
     // The caller may be a command's handler, and the commands of this tick have yet to be sealed.
     const endOfTick = () => new Promise<void>((resolve) => this.runner.timers.endOfTick(resolve));
     await endOfTick();
-    if (!this.homes.fence(question.tag, question.serial)) throw new Error('this node has no room for a further fence');
+    if (!this.gateway.fence(question.tag, question.serial))
+      throw new Error('this node has no room for a further fence');
     const { completeSince, records } = await (group === ''
       ? this.ofOrdinaryKeys(question)
       : this.ofGroup(group, question));
-    const { signature, since: stableSince } = this.placement.observe();
+    const { signature, since: stableSince } = this.holders.observe();
     // Older records were not searched.
     return { completeSince: Math.max(completeSince, question.sentAt), signature, stableSince, records };
   }
@@ -104,7 +105,7 @@ export class Witness {
     const { replyCache } = this.records;
     const find = () => toReport(replyCache.find(tag, serial, from, sentAt));
     let records = find();
-    const mayHaveWrites = tag === this.homes.tag || records.some(({ kind }) => kind === BEGUN);
+    const mayHaveWrites = tag === this.gateway.tag || records.some(({ kind }) => kind === BEGUN);
     const batch = mayHaveWrites ? cluster?.replicator.latestQuorumBatch : null;
     if (batch?.isDone === false) {
       await until(runner.timers, () => batch.isDone, { everyMs: POLL_MS, limitMs: FINISH_MS });
@@ -135,7 +136,9 @@ export class Witness {
   }
 }
 
-/** Leaves out the records that only this node reads, and the beginning of each write that was undone without a trace. */
+/**
+ * Leaves out the records that only this node reads, and the beginning of each write that was undone without a trace.
+ */
 function toReport(records: readonly Recorded[]): Recorded[] {
   const reported: Recorded[] = [];
   for (const record of records) {

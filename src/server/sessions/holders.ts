@@ -1,6 +1,6 @@
 /**
- * Says where the records of a command are kept, and since when that has been so. The answer depends on the members and on
- * the key groups. A missing record proves nothing across a change of either, because it may be in another place.
+ * Says which nodes hold the records of a command, and since when that has been so. The answer depends on the members
+ * and on the key groups. A missing record proves nothing across a change of either, because it may be in another place.
  */
 import { hash32 } from '../../base/hash.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -9,7 +9,7 @@ import type { Runner } from '../execution/runner.ts';
 
 type RunnerView = Pick<Runner, 'server' | 'keys' | 'clock'>;
 
-export class Placement {
+export class Holders {
   private seen = { signature: -1, since: 0 };
   private ofRing = { epoch: -1, owners: 0, isReplicated: false };
   private readonly runner: RunnerView;
@@ -48,7 +48,9 @@ export class Placement {
     return (this.ofRing = { epoch: ring.epoch, owners: hash32([...ring.owners].sort().join()), isReplicated });
   }
 
-  /** Returns a hash of the placement, and the monotonic time since which it has held. Call it a few times a second. */
+  /**
+   * Returns a hash of the holders, and the monotonic time since which they are the same. Call it a few times a second.
+   */
   observe(): { readonly signature: number; readonly since: number } {
     const { keys, clock, server } = this.runner;
     const { owners, isReplicated } = this.ring;

@@ -1,27 +1,30 @@
 /**
- * Keeps a home from running the commands of a session that was fenced without its knowledge.
+ * Keeps a gateway from running the commands of a session that was fenced without its knowledge.
  *
- * A fence reaches a majority of the members, but perhaps not the home. While the home's routes stay the same, the nodes
- * that it uses refuse the session by themselves. A new link, a stall and a new ballot of a group each begin an *epoch* of
- * the routes. The commands of all sessions then wait until a majority has said which sessions it has fenced. A member
- * counts for a session only if it has forgotten no fence since the last renewal, or since that session was opened.
+ * A fence reaches a majority of the members, but perhaps not the gateway. While the gateway's routes stay the same, the
+ * nodes that it uses refuse the session by themselves. A new link, a stall and a new ballot of a group each begin an
+ * *epoch* of the routes. The commands of all sessions then wait until a majority has said which sessions it has fenced.
+ * A member counts for a session only if it has forgotten no fence since the last validation, or since that session was
+ * opened.
  */
 import { breaks } from '../../base/planted-bugs.ts';
-import { ASK_RENEWAL } from '../../cluster/bus/rpc-types.ts';
+import { ASK_VALIDATION } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { MIN_SESSION_FENCE_MS } from '../../cluster/replication/fences.ts';
 import type { Session } from '../../connection/stamp.ts';
 import { mayBeOutvoted, reachesMajority } from '../../services/failover/standing.ts';
 import type { Runner, Standing } from '../execution/runner.ts';
-import type { Placement } from './placement.ts';
+import type { Holders } from './holders.ts';
 
-/** A home without a majority holds the commands of its sessions for this many ms, in which their clients can leave. */
+/**
+ * A gateway without a majority holds the commands of its sessions for this many ms, in which their clients can leave.
+ */
 export const HOLD_MS = 3000;
 const ASK_MS = 500;
-/** The pause between two attempts, and between two renewals within one epoch, in ms. */
+/** The pause between two attempts, and between two validations within one epoch, in ms. */
 const RETRY_MS = 50;
 const RENEW_MS = 10_000;
-/** A renewal holds for this many ms, which is less than any member keeps a fence. */
+/** A validation holds for this many ms, which is less than any member keeps a fence. */
 const LEASE_MS = MIN_SESSION_FENCE_MS / 2;
 const NO_EPOCH = -1;
 
@@ -34,8 +37,8 @@ interface Listener {
   onRenewed(): void;
 }
 
-export class Renewal {
-  /** The last renewal: its epoch, when it was asked for, and the members of that moment. */
+export class Validation {
+  /** The last validation: its epoch, when it was asked for, and the members of that moment. */
   private epoch = NO_EPOCH;
   private renewedAt = Number.NEGATIVE_INFINITY;
   private members: readonly string[] = [];
@@ -43,20 +46,20 @@ export class Renewal {
   private validFrom = Number.NEGATIVE_INFINITY;
   /** The last attempt. It has no effect once another has replaced it. */
   private attempt = { epoch: NO_EPOCH, at: Number.NEGATIVE_INFINITY, isOver: true };
-  /** Since when this node has lacked a majority or a renewal, or null. */
+  /** Since when this node has lacked a majority or a validation, or null. */
   private doubtedSince: number | null = null;
   private readonly runner: Pick<Runner, 'clock' | 'timers'>;
   private readonly cluster: Cluster;
-  private readonly placement: Placement;
+  private readonly holders: Holders;
   private readonly listener: Listener;
 
-  constructor(runner: Pick<Runner, 'clock' | 'timers'>, cluster: Cluster, placement: Placement, listener: Listener) {
+  constructor(runner: Pick<Runner, 'clock' | 'timers'>, cluster: Cluster, holders: Holders, listener: Listener) {
     this.runner = runner;
     this.cluster = cluster;
-    this.placement = placement;
+    this.holders = holders;
     this.listener = listener;
-    cluster.rpc.on(ASK_RENEWAL, (_, tag) => ({
-      owners: placement.owners,
+    cluster.rpc.on(ASK_VALIDATION, (_, tag) => ({
+      owners: holders.owners,
       completeForMs: runner.clock.monotonic() - cluster.fences.completeSince,
       fenced: cluster.fences.sessionsOf(tag),
     }));
@@ -75,18 +78,18 @@ export class Renewal {
   }
 
   standingOf({ openedAt }: Session): Standing {
-    if (breaks.skipsRenewal) return 'valid';
+    if (breaks.skipsValidation) return 'valid';
     if (openedAt < this.validFrom) return 'void';
     return this.isCurrent ? 'valid' : this.isIsolated ? 'void' : 'pending';
   }
 
-  /** Demands a renewal that begins after this call. */
+  /** Demands a validation that begins after this call. */
   expire(): void {
     this.epoch = NO_EPOCH;
     this.attempt = { epoch: NO_EPOCH, at: 0, isOver: true };
   }
 
-  /** Begins a renewal if one is due. */
+  /** Begins a validation if one is due. */
   sweep(): void {
     const { cluster, listener, attempt } = this;
     const now = this.runner.clock.monotonic();
@@ -94,12 +97,12 @@ export class Renewal {
     if (reachesMajority(cluster) && (this.isCurrent || !listener.isInUse)) this.doubtedSince = null;
     else this.doubtedSince ??= now;
     if (!listener.isInUse || (this.isCurrent && now - this.renewedAt < RENEW_MS)) return;
-    if (attempt.epoch !== cluster.routes.epoch || (attempt.isOver && now - attempt.at >= RETRY_MS)) this.renew(now);
+    if (attempt.epoch !== cluster.routes.epoch || (attempt.isOver && now - attempt.at >= RETRY_MS)) this.validate(now);
   }
 
-  private renew(now: number): void {
+  private validate(now: number): void {
     const { ring, peers, routes, rpc, self } = this.cluster;
-    const { listener, placement } = this;
+    const { listener, holders } = this;
     const { members } = ring;
     const attempt = { epoch: routes.epoch, at: now, isOver: false };
     this.attempt = attempt;
@@ -116,16 +119,16 @@ export class Renewal {
       attempt.isOver = true;
       if (since === Number.POSITIVE_INFINITY) return;
       const hasChanged = this.members.length > 0 && this.members.join() !== members.join();
-      if (!isSeamless) this.validFrom = Math.max(this.validFrom, since, hasChanged ? placement.observe().since : since);
+      if (!isSeamless) this.validFrom = Math.max(this.validFrom, since, hasChanged ? holders.observe().since : since);
       [this.epoch, this.renewedAt, this.members, this.doubtedSince] = [attempt.epoch, attempt.at, members, null];
       listener.onRenewed();
     };
     for (const id of asked)
       rpc
-        .call(peers.get(id), ASK_RENEWAL, listener.tag, ASK_MS)
+        .call(peers.get(id), ASK_VALIDATION, listener.tag, ASK_MS)
         .then(({ owners, completeForMs, fenced }) => {
           // A majority must know every node that this one writes to, or nobody would ask that node for its records.
-          const agrees = owners === placement.owners;
+          const agrees = owners === holders.owners;
           const since = this.runner.clock.monotonic() - completeForMs;
           for (const serial of fenced) listener.onFenced(serial);
           if (agrees) sinces.set(id, since);
@@ -139,7 +142,9 @@ export class Renewal {
   }
 }
 
-/** Returns the time since which a majority of these members has forgotten no fence. It is infinite without a majority. */
+/**
+ * Returns the time since which a majority of these members has forgotten no fence. It is infinite without a majority.
+ */
 function quorumSince(members: readonly string[], sinces: ReadonlyMap<string, number>): number {
   const times = members.map((id) => sinces.get(id) ?? Number.POSITIVE_INFINITY);
   return times.sort((a, b) => Number(a > b) - Number(a < b))[members.length >> 1] ?? Number.NEGATIVE_INFINITY;

@@ -2,7 +2,7 @@
  * Decides from the probes' findings which hosts are good to use, and what an upstream connection to a host should do.
  * These functions only read.
  *
- * Silence alone does not tell a frozen node from a busy one, but its peers know. A *witness* is another node that has
+ * Silence alone does not tell a frozen node from a busy one, but its peers know. An *observer* is another node that has
  * just answered and reaches a majority of its cluster. A node without a majority may itself be the one that is cut off.
  */
 
@@ -50,18 +50,18 @@ const UNFIT_MS = 2000;
  * - `unwell`: the node answers, but is cut off from its cluster or can't write.
  * - `gone`: no reply is to be expected.
  */
-export type Verdict = 'well' | 'stopping' | 'unwell' | 'gone';
+export type Health = 'well' | 'stopping' | 'unwell' | 'gone';
 
 export const answers = (host: Known) => host.isServing && host.silentMs < SILENT_MS;
 
 /** Returns the reports of all nodes that answer and reach a majority, one for each node. */
-function witnesses(hosts: readonly Known[]): Report[] {
+function observers(hosts: readonly Known[]): Report[] {
   const reports = hosts.flatMap((host) => (answers(host) && host.report?.hasMajority ? [host.report] : []));
   return [...new Map(reports.map((report) => [report.id, report])).values()];
 }
 
 function isListed(hosts: readonly Known[], { id }: Known, list: 'lost' | 'busy' | 'stopping'): boolean {
-  return witnesses(hosts).some((witness) => witness.id !== id && witness[list].includes(id));
+  return observers(hosts).some((observer) => observer.id !== id && observer[list].includes(id));
 }
 
 function isCutOff(hosts: readonly Known[], host: Known): boolean {
@@ -77,20 +77,20 @@ export function isGood(hosts: readonly Known[], host: Known): boolean {
   return answers(host) && host.report?.isFit !== false && !isCutOff(hosts, host) && !isStopping(hosts, host);
 }
 
-/** Returns the good host that most witnesses name as the preferred node, or undefined. */
+/** Returns the good host that most observers name as the preferred node, or undefined. */
 export function preferredOf<T extends Known>(hosts: readonly T[]): T | undefined {
   const id = preferredId(hosts);
   return id === '' ? undefined : hosts.find((host) => host.id === id && isGood(hosts, host));
 }
 
-/** Returns the id that more than half of the witnesses prefer, or ''. Nodes disagree for a moment after a change. */
+/** Returns the id that more than half of the observers prefer, or ''. Nodes disagree for a moment after a change. */
 export function preferredId(hosts: readonly Known[]): string {
-  const votes = witnesses(hosts).map((witness) => witness.preferred);
+  const votes = observers(hosts).map((observer) => observer.preferred);
   return votes.find((id) => 2 * votes.filter((other) => other === id).length > votes.length) ?? '';
 }
 
-/** @param silenceTimeout the ms after which a silent host counts as gone, unless a witness says that it is busy */
-export function verdictOn(hosts: readonly Known[], host: Known, silenceTimeout: number): Verdict {
+/** @param silenceTimeout the ms after which a silent host counts as gone, unless an observer says that it is busy */
+export function healthOf(hosts: readonly Known[], host: Known, silenceTimeout: number): Health {
   const limitMs = isListed(hosts, host, 'lost') ? SILENT_MS : Math.max(SILENT_MS, silenceTimeout);
   if (host.silentMs >= limitMs && !isListed(hosts, host, 'busy')) return 'gone';
   if (isStopping(hosts, host)) return 'stopping';

@@ -1,8 +1,8 @@
 /**
- * The sessions whose home this node is. It opens and closes them, and decides whether a stamped command may run.
+ * The sessions whose gateway this node is. It opens and closes them, and decides whether a stamped command may run.
  *
- * Invariant: no command of a session changes anything on this node once this node knows of the session's fence, or while
- * it could have missed that fence (`renewal.ts`).
+ * Invariant: no command of a session changes anything on this node once this node knows of the session's fence, or
+ * while it could have missed that fence (`validation.ts`).
  */
 import { ReplyError, SESSION_OVER } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -23,9 +23,9 @@ import type { Client } from '../../connection/client.ts';
 import { ALL_KEYS, EVERYTHING, NO_KEYS, recordedStamp, Session, type Stamp } from '../../connection/stamp.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Outcome, Runner, SessionGate, Standing, Ticket } from '../execution/runner.ts';
+import type { Holders } from './holders.ts';
 import { Notes } from './notes.ts';
-import type { Placement } from './placement.ts';
-import { Renewal } from './renewal.ts';
+import { Validation } from './validation.ts';
 import { WithheldErrors } from './withheld-errors.ts';
 
 export const NOT_OFFERED = new ReplyError(
@@ -44,7 +44,7 @@ export interface Records {
   readonly fences: Fences;
 }
 
-export class Homes implements SessionGate {
+export class Gateway implements SessionGate {
   readonly tag: number;
   /** The number of sessions since the start. */
   opened = 0;
@@ -55,29 +55,31 @@ export class Homes implements SessionGate {
   private readonly runner: Runner;
   private readonly cluster: Cluster | null;
   private readonly records: Records;
-  private readonly placement: Placement;
+  private readonly holders: Holders;
   /** These three are null on a node without peers. */
-  private readonly renewal: Renewal | null;
+  private readonly validation: Validation | null;
   private readonly withheld: WithheldErrors | null;
   private readonly notes: Notes | null;
   private readonly dismiss: (client: Client) => void;
 
-  /** @param dismiss closes a client behind the replies that it is due, and tells it that its other requests have not run */
+  /**
+   * @param dismiss closes a client behind the replies that it is due, and tells it that its other requests have not run
+   */
   constructor(
     runner: Runner,
     cluster: Cluster | null,
     records: Records,
-    placement: Placement,
+    holders: Holders,
     dismiss: (client: Client) => void,
   ) {
     this.runner = runner;
     this.cluster = cluster;
     this.records = records;
-    this.placement = placement;
+    this.holders = holders;
     this.dismiss = dismiss;
     this.tag = Number.parseInt(runner.server.runId.slice(0, 8), 16) || 1;
-    this.renewal = cluster && new Renewal(runner, cluster, placement, this);
-    this.withheld = cluster && new WithheldErrors(runner, cluster, this.renewal!, ({ serial }) => this.kill(serial));
+    this.validation = cluster && new Validation(runner, cluster, holders, this);
+    this.withheld = cluster && new WithheldErrors(runner, cluster, this.validation!, ({ serial }) => this.kill(serial));
     this.notes = cluster && new Notes(cluster);
     cluster?.events.sweep.add(() => {
       if (this.isInUse) this.sweep();
@@ -88,8 +90,8 @@ export class Homes implements SessionGate {
 
   /** The coverage that a new session would have. */
   get coverage(): number {
-    const isBarred = this.renewal?.isIsolated || this.cluster?.status.isExpelled || this.opened === MAX_SERIAL;
-    return isBarred ? NO_KEYS : this.placement.coverage;
+    const isBarred = this.validation?.isIsolated || this.cluster?.status.isExpelled || this.opened === MAX_SERIAL;
+    return isBarred ? NO_KEYS : this.holders.coverage;
   }
 
   /** The commands of a closed session may still be under way. */
@@ -142,12 +144,13 @@ export class Homes implements SessionGate {
 
   /** Renews the sessions if that is due, and lets those commands go on that need not wait any longer. */
   sweep(): void {
-    const { renewal, runner } = this;
-    if (renewal === null) return;
-    renewal.sweep();
+    const { validation, runner } = this;
+    if (validation === null) return;
+    validation.sweep();
     this.withheld!.sweep();
     if (this.waiting.length === 0) return;
-    if (renewal.isCurrent || renewal.isIsolated) for (const ticket of this.waiting.splice(0)) runner.retry(ticket);
+    if (validation.isCurrent || validation.isIsolated)
+      for (const ticket of this.waiting.splice(0)) runner.retry(ticket);
     else runner.timers.stir?.();
   }
 
@@ -155,8 +158,8 @@ export class Homes implements SessionGate {
 
   standingOf(session: Session): Standing {
     if (this.isFenced(session)) return 'void';
-    if (this.placement.coverage < session.coverage) return 'void';
-    return this.renewal?.standingOf(session) ?? 'valid';
+    if (this.holders.coverage < session.coverage) return 'void';
+    return this.validation?.standingOf(session) ?? 'valid';
   }
 
   /** A fence finds a closed session only through the table of fences, which may have dropped it since. */
@@ -169,25 +172,25 @@ export class Homes implements SessionGate {
 
   admit(client: Client, stamp: Stamp, command: Command, argv: Argv): Outcome {
     const { runner } = this;
-    const { home } = stamp;
-    if (home === null ? this.records.fences.hasSession(stamp.tag, stamp.serial) : this.isFenced(home))
+    const { session } = stamp;
+    if (session === null ? this.records.fences.hasSession(stamp.tag, stamp.serial) : this.isFenced(session))
       return runner.refuseNow(client, SESSION_OVER);
-    if (this.placement.isAlone) {
+    if (this.holders.isAlone) {
       stamp.isCovered = true;
       return 'run';
     }
-    // Without this record, the home's own report proves that the items were not put back.
-    if (home !== null && stamp.isPutBack)
-      this.records.replyCache.record(home.tag, home.serial, stamp.mark, READ, UNSURE);
-    if (home !== null) this.classify(stamp, home, command, argv);
+    // Without this record, the gateway's own report proves that the items were not put back.
+    if (session !== null && stamp.isPutBack)
+      this.records.replyCache.record(session.tag, session.serial, stamp.mark, READ, UNSURE);
+    if (session !== null) this.classify(stamp, session, command, argv);
     // A transaction without keys has no record. But its messages may have been published again since a fence.
-    if (!stamp.isCovered && !(command.publishes && home!.coverage === EVERYTHING)) return 'run';
-    const standing = home === null ? 'valid' : this.standingOf(home);
+    if (!stamp.isCovered && !(command.publishes && session!.coverage === EVERYTHING)) return 'run';
+    const standing = session === null ? 'valid' : this.standingOf(session);
     if (standing === 'pending') {
       if (this.waiting.push(runner.suspend(client, argv, 'session')) === 1) runner.timers.endOfTick(() => this.sweep());
       return 'wait';
     }
-    if (standing === 'void') return command.mayReplicate ? this.turnAway(client, argv, home!) : 'run';
+    if (standing === 'void') return command.mayReplicate ? this.turnAway(client, argv, session!) : 'run';
     // A script that flushes is rehearsed first.
     const needsNote = stamp.note === 'needed' || (stamp.note === 'none' && client.progress?.isRehearsed);
     if (!stamp.isCovered || !needsNote) return 'run';
@@ -207,11 +210,11 @@ export class Homes implements SessionGate {
     });
   }
 
-  onEmptyHanded({ tag, serial, mark, home }: Stamp): void {
-    if (home!.coverage === EVERYTHING) this.records.replyCache.record(tag, serial, mark, EMPTY_HANDED, UNSURE);
+  onEmptyHanded({ tag, serial, mark, session }: Stamp): void {
+    if (session!.coverage === EVERYTHING) this.records.replyCache.record(tag, serial, mark, EMPTY_HANDED, UNSURE);
   }
 
-  private classify(stamp: Stamp, home: Session, command: Command, argv: Argv): void {
+  private classify(stamp: Stamp, session: Session, command: Command, argv: Argv): void {
     const { groupGuard, table } = this.runner;
     const { group, isMixed } = groupGuard;
     const isLogged = group !== null && this.cluster!.groups.at(group.slot) !== null;
@@ -219,12 +222,12 @@ export class Homes implements SessionGate {
       command.keyed && !command.local && (command.onlyKey > 0 || !!table.keyPositions(command.spec, argv)?.length);
     const isScript = command.usesAnyKey && command.group === 'scripting';
     const isRecorded =
-      isLogged || home.coverage >= (hasKeys ? ALL_KEYS : isScript ? EVERYTHING : Number.POSITIVE_INFINITY);
+      isLogged || session.coverage >= (hasKeys ? ALL_KEYS : isScript ? EVERYTHING : Number.POSITIVE_INFINITY);
     const isRepublished = command.name === 'publish' || command.name === 'republish';
     stamp.isCovered = isRecorded || isMixed;
-    if (!command.mayReplicate || isLogged || (isRepublished && home.coverage === EVERYTHING)) return;
-    home.lastOrdinary = Math.max(home.lastOrdinary, stamp.mark);
-    if (!isRecorded) home.lastUncovered = Math.max(home.lastUncovered, stamp.mark);
+    if (!command.mayReplicate || isLogged || (isRepublished && session.coverage === EVERYTHING)) return;
+    session.lastOrdinary = Math.max(session.lastOrdinary, stamp.mark);
+    if (!isRecorded) session.lastUncovered = Math.max(session.lastUncovered, stamp.mark);
   }
 
   /** Keeps a write of a void session from running. If its client can send it again, that client sees no error. */
@@ -243,9 +246,9 @@ export class Homes implements SessionGate {
     const { publisher, effects, keys, hasFlushed } = this.runner;
     if (!publisher.hasPublished || effects === null || !stamp.isCovered || stamp.note === 'made') return false;
     const isLogged = this.runner.groupGuard.group !== null;
-    if (this.cluster === null || (this.placement.isAlone && !isLogged)) return false;
+    if (this.cluster === null || (this.holders.isAlone && !isLogged)) return false;
     if (!command.usesAnyKey || keys.outbox!.count > 0 || hasFlushed) return false;
-    if (!this.placement.isAlone) {
+    if (!this.holders.isAlone) {
       stamp.note = 'needed';
       return true;
     }
@@ -256,7 +259,7 @@ export class Homes implements SessionGate {
   /** A node that is alone records each reply at once, because nothing can roll it back. A group has its receipts. */
   onRan(stamp: Stamp, command: Command, buf: Buffer, start: number, end: number): void {
     const { cluster, runner } = this;
-    if (!this.placement.isAlone || !(command.mayReplicate || command.keyed)) return;
+    if (!this.holders.isAlone || !(command.mayReplicate || command.keyed)) return;
     const { group } = runner.groupGuard;
     if (group !== null && cluster?.groups.at(group.slot)) return;
     if (end > start && recordedStamp(stamp, command.blocks, buf, start) === null) return;
