@@ -8,7 +8,7 @@ import { NONE } from '../../crdt/core/kinds.ts';
 import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { replayErasure } from '../write/erase.ts';
-import { replayCompact } from '../write/replica-check.ts';
+import { decodeCompact } from '../write/replica-check.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import type { Damage } from './damage.ts';
 import { keyAt, type ReplayBlocks } from './replay-blocks.ts';
@@ -48,8 +48,9 @@ export class ReplayApplier {
       }
       if (lacksPosition && isInPackedRow(keys, db, record, buf)) continue;
       if (record.start === (record.kind === OVERWRITE ? record.from : record.to)) this.forgetTombstone(db, buf, record);
-      const left = replayCompact(keys, db, record, buf, null);
-      if (left !== null) this.applyEvent(db, left.key, left.event, lacksPosition);
+      if (keys.apply(record, buf, at, null)) continue;
+      const { key, event } = decodeCompact(record, buf);
+      this.applyEvent(db, key, event, lacksPosition);
     }
   }
 
@@ -97,7 +98,7 @@ export class ReplayApplier {
 
   private applyOther(db: Database, buf: Buffer, at: number, lacksPosition: boolean): void {
     const { keys } = this;
-    if (keys.applyInPlace(this.record, buf, at, null)) return;
+    if (keys.apply(this.record, buf, at, null)) return;
     const record = readRecord(new ByteReader(buf, at, this.record.end));
     if (record === null || !('key' in record)) throw new TruncatedError();
     if (record.kind === 'event') {

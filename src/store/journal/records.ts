@@ -35,7 +35,7 @@ export const KEY_EVENT = 1;
  */
 export const OVERWRITE = 2;
 /** An increment of a counter. Fields: db, key, actor, to, from, start of the run, sum of the run. */
-const STEP = 3;
+export const STEP = 3;
 /** A flush, which deletes all of a database's writes with timestamps up to the flush floor. Fields: db, floor. */
 const FLUSH = 4;
 /** A `SWAPDB`. Fields: db, db. */

@@ -92,9 +92,12 @@ export function applyRecord(
   before: Basis,
   conditional: boolean,
 ): DivergedWrite {
-  const diverged = compactRecord.read(buf, start, end)
-    ? applyCompact(keys, buf, before, conditional)
-    : applyGeneral(keys, buf, start, end, before, conditional);
+  const isCompact = compactRecord.read(buf, start, end);
+  let diverged: DivergedWrite = null;
+  if (!keys.apply(compactRecord, buf, start, typeof before === 'number' ? before : before.hash()))
+    diverged = isCompact
+      ? replayCompact(keys, buf, before, conditional)
+      : replayGeneral(keys, new ByteReader(buf, start, end), before, conditional);
   if (diverged?.before !== null) keys.journal.w.copy(buf, start, end);
   return diverged;
 }
@@ -131,56 +134,27 @@ export function hasArrived(keys: WritableKeyspace, { db, key, slot }: RecordKey,
 /** A parser that is reused for all records to avoid allocation. Each record is applied before the next is read. */
 const compactRecord = new CompactRecord();
 
-function applyCompact(keys: WritableKeyspace, buf: Buffer, before: Basis, conditional: boolean): DivergedWrite {
+function replayCompact(keys: WritableKeyspace, buf: Buffer, before: Basis, conditional: boolean): DivergedWrite {
   const db = keys.databases[compactRecord.db];
   if (db === undefined) throw new TruncatedError();
-  const left = replayCompact(keys, db, compactRecord, buf, typeof before === 'number' ? before : before.hash());
-  if (left === null) return null;
   // A record that was relayed from another site comes with an explicit basis, because the local coordinator's context
   // may differ from the one that the record implies.
   const basis = before === SAID_BY_RECORD ? impliedBasis(compactRecord, conditional) : before;
-  return replayEvent(keys, db, left.key, left.event, basis, conditional);
+  const { key, event } = decodeCompact(compactRecord, buf);
+  return replayEvent(keys, db, key, event, basis, conditional);
 }
 
-/**
- * Applies a compact record (a plain SET or an increment) by a fast path, and returns null. If no fast path fits,
- * returns the key and the record as a general event, which the caller must apply.
- * @param before The hash of the context that the write was based on, or `SAID_BY_RECORD`, or null to skip that check.
- */
-export function replayCompact(
-  keys: WritableKeyspace,
-  db: Database,
-  record: CompactRecord,
-  buf: Buffer,
-  before: number | null,
-): { key: string; event: KeyEvent } | null {
-  const { keyStart, keyEnd, actor, to, from, start } = record;
-  const slot = keys.groups.slotOfBytes(buf, keyStart, keyEnd);
-  if (record.kind === OVERWRITE) {
-    const { deadline, valueStart, end } = record;
-    if (keys.remoteEvents.replayOverwrite(db, record, buf, slot)) return null;
-    const value = buf.latin1Slice(valueStart, end);
-    return {
-      key: buf.latin1Slice(keyStart, keyEnd),
-      event: overwriteEvent({ actor, to, from, start, deadline, value }),
-    };
-  }
-  const { sum } = record;
-  if (keys.remoteEvents.replayStep(db, record, buf, slot, before)) return null;
-  return { key: buf.latin1Slice(keyStart, keyEnd), event: stepEvent({ actor, to, from, runStart: start, sum }) };
+/** Returns the key of a compact record (a plain SET or an increment), and its write as an event of the general path. */
+export function decodeCompact(record: CompactRecord, buf: Buffer): { key: string; event: KeyEvent } {
+  const { actor, to, from, start, deadline, sum } = record;
+  const key = buf.latin1Slice(record.keyStart, record.keyEnd);
+  if (record.kind !== OVERWRITE) return { key, event: stepEvent({ actor, to, from, runStart: start, sum }) };
+  const value = buf.latin1Slice(record.valueStart, record.end);
+  return { key, event: overwriteEvent({ actor, to, from, start, deadline, value }) };
 }
 
-function applyGeneral(
-  keys: WritableKeyspace,
-  buf: Buffer,
-  start: number,
-  end: number,
-  before: Basis,
-  conditional: boolean,
-): DivergedWrite {
-  const hash = typeof before === 'number' ? before : before.hash();
-  if (keys.applyInPlace(compactRecord, buf, start, hash)) return null;
-  const record = readRecord(new ByteReader(buf, start, end));
+function replayGeneral(keys: WritableKeyspace, r: ByteReader, before: Basis, conditional: boolean): DivergedWrite {
+  const record = readRecord(r);
   if (record === null || record.kind !== 'event') throw new TruncatedError();
   const db = keys.databases[record.db];
   if (db === undefined) throw new TruncatedError();

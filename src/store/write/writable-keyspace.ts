@@ -12,7 +12,7 @@ import { PackedCounters } from '../in-place/packed-counters.ts';
 import { PackedDeletes } from '../in-place/packed-deletes.ts';
 import { PackedStringEdits } from '../in-place/packed-string-edits.ts';
 import { SharedStrings } from '../in-place/shared-strings.ts';
-import { type CompactRecord, KEY_EVENT } from '../journal/records.ts';
+import { type CompactRecord, KEY_EVENT, OVERWRITE, STEP } from '../journal/records.ts';
 import type { KeyspaceOptions } from '../keyspace/keyspace.ts';
 import { EventWriter } from './event-writer.ts';
 import { WholeDatabases } from './flush-and-swap.ts';
@@ -47,14 +47,23 @@ export class WritableKeyspace extends EditableKeyspace {
   }
 
   /**
-   * Applies an event from another node or from the journal by the first fast path that fits. Returns false, with
-   * nothing changed, if the caller must decode the event. Throws MISS if the key must be loaded from disk first.
-   * @param record The parsed header of the journal record that begins at offset `start` of `buf`.
-   * @param before The hash of the context that the write was based on, or null to skip that check.
+   * Applies the record of a write by the first fast path that fits. Replicas, a group's followers and the replay of the
+   * journal all begin here. Returns false, with nothing changed, if the caller must decode the record's event for the
+   * general path. Throws MISS if the key must be loaded from disk first.
+   * @param record What `CompactRecord.read` has parsed of the record that begins at offset `start` of `buf`.
+   * @param before The hash of the context that the write was based on, or `SAID_BY_RECORD`, or null to skip that check.
    */
-  applyInPlace(record: CompactRecord, buf: Buffer, start: number, before: number | null): boolean {
+  apply(record: CompactRecord, buf: Buffer, start: number, before: number | null): boolean {
+    const { kind } = record;
     const db = this.databases[record.db];
-    if (record.kind !== KEY_EVENT || db === undefined) return false;
+    if (db === undefined) return false;
+    if (kind === OVERWRITE || kind === STEP) {
+      const slot = this.groups.slotOfBytes(buf, record.keyStart, record.keyEnd);
+      return kind === STEP
+        ? this.remoteEvents.replayStep(db, record, buf, slot, before)
+        : this.remoteEvents.replayOverwrite(db, record, buf, slot);
+    }
+    if (kind !== KEY_EVENT) return false;
     return (
       this.counters.apply(db, record, buf, before) ||
       this.sharedStrings.apply(db, record, buf, before) ||
