@@ -78,7 +78,7 @@ export class SiteBus {
     cluster.clockVote.answerOn(rpc);
     const passOn = (place: KeyPlace) => this.passOn(place);
     const stateTransfer = (this.stateTransfer = new StateTransfer(
-      { store, clock, log, uncommitted, onNewerState: passOn },
+      { readGrants: cluster.readGrants, store, clock, log, uncommitted, onNewerState: passOn },
       SITE_TIMEOUT_MS,
     ));
     const fetcher = (this.fetcher = new KeyFetcher({

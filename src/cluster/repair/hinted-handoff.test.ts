@@ -348,8 +348,9 @@ test('the owner acknowledges a key after its fsync, and the hint stays until the
   for (const store of [here, there]) store.keys.isSoleMember = false;
   const peers = { self: 'a', byId: new Map<string, Peer>() } as unknown as Peers;
   const log = new QuietLog();
-  const sender = new StateTransfer({ store: here, clock: time, log, uncommitted: new UncommittedWrites() });
-  const owner = new StateTransfer({ store: there, clock: time, log, uncommitted: new UncommittedWrites() });
+  const deps = { clock: time, log, readGrants: { whileWriting: <T>(work: () => Promise<T>) => work() } };
+  const sender = new StateTransfer({ ...deps, store: here, uncommitted: new UncommittedWrites() });
+  const owner = new StateTransfer({ ...deps, store: there, uncommitted: new UncommittedWrites() });
   const toOwner = healthyPeer('b', {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
       assert.equal(kind, STATES);

@@ -66,7 +66,14 @@ export function buildReplication(deps: Deps) {
   const fences = new Fences(() => clock.monotonic(), options.queueBytes, store.identity.session === 1);
 
   const onNewerState = ({ slot }: KeyPlace) => void deps.otherSites().onLateWrite(keys.partitionOf(slot));
-  const stateTransfer = new StateTransfer({ store, clock, log, uncommitted, onNewerState });
+  const stateTransfer = new StateTransfer({
+    store,
+    clock,
+    log,
+    uncommitted,
+    onNewerState,
+    readGrants: deps.readGrants,
+  });
   const isCarried = (place: KeyPlace) =>
     !ring.isHomeOrGaining(keys.partitionOf(place.slot), self) && !deps.hasHint(place);
   const fetcher = new KeyFetcher({ ...deps, stateTransfer, uncommitted, isCarried, onNewerState });

@@ -4,6 +4,7 @@
  *
  * Large frames and those of background work are applied in slices, so that clients are served meanwhile.
  */
+
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
@@ -18,6 +19,7 @@ import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { PART_BYTES } from '../bus/fragments.ts';
 import { STATES_TAKEN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
+import type { ReadGrants } from '../readiness/read-grants.ts';
 import { applyPart, decodePart, OVERLOAD_MS, type Part, partsOfState } from './collection-parts.ts';
 import { applyAhead, isLarge, loadForMerge } from './delta.ts';
 import { freesRoom } from './full-replica.ts';
@@ -36,6 +38,8 @@ interface Item {
 
 export interface StateReceiverDeps {
   store: Store;
+  /** A part of a collection that lists entries makes this node remove the others by a write of its own. */
+  readGrants: Pick<ReadGrants, 'whileWriting'>;
   /** Called with each key that a received state has changed. A returned promise delays the response to the sender. */
   onNewerState?: (place: KeyPlace) => Promise<unknown> | undefined;
 }
@@ -145,7 +149,10 @@ export class StateReceiver {
             parts = partsOfState(what instanceof StoredKey ? what.toState() : (what as KeyState), partial.context());
           else await loadForMerge(this.store, place, theirs);
         }
-        for (const part of parts ?? []) await applyPart(this.store, place, part);
+        for (const part of parts ?? []) {
+          const apply = () => applyPart(this.store, place, part);
+          await ('refs' in part ? this.deps.readGrants.whileWriting(apply) : apply());
+        }
         this.received++;
         peer.noteKey(place.slot);
         const hasChanged = parts === null ? this.apply(item, buf) : !isInner(parts.at(-1)!);
