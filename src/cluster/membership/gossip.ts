@@ -233,7 +233,7 @@ export class Gossip {
   }
 
   /** Updates this node's own facts. Does nothing while peers know a later generation of this node, until `restart`. */
-  change(facts: Partial<Omit<Facts, 'session' | 'heartbeat'>>): void {
+  change(facts: Partial<Omit<Facts, 'generation' | 'heartbeat'>>): void {
     if (this.isSuperseded) return;
     const before = this.self;
     const heartbeat = before.facts.heartbeat + 1;
