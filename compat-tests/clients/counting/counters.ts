@@ -80,19 +80,30 @@ let programs = 0;
 const newTally = (library: string, { mode, isTuned }: Setup) =>
   [new Tally(`${library}, ${mode}${isTuned ? ', tuned' : ''}`), `p${++programs}`] as const;
 
-function count(scope: Scope, library: string, setup: Setup, incr: (key: string) => Promise<number>): Tally {
+/** The tally of a program in this process. */
+export interface OwnTally extends Tally {
+  /** Runs `action` while the program has no increment in flight. */
+  betweenCommands(action: () => Promise<void>): Promise<void>;
+}
+
+function count(scope: Scope, library: string, setup: Setup, incr: (key: string) => Promise<number>): OwnTally {
   const [tally, prefix] = newTally(library, setup);
+  const latest: Promise<number | string>[] = [];
+  let rest: Promise<void> | null = null;
   let isOver = false;
   atEnd(scope, () => void (isOver = true));
   const work = async (worker: number) => {
     for (let i = 0; !isOver; i++) {
       const key = `${prefix}:${worker}:${i % KEYS_PER_WORKER}`;
-      tally.record(key, await incr(key).catch((error) => String(error)));
+      if (rest !== null) await rest;
+      latest[worker] = incr(key).catch((error) => String(error));
+      tally.record(key, await latest[worker]);
       await sleep(THINK_MS);
     }
   };
   for (let worker = 0; worker < WORKERS; worker++) void work(worker);
-  return tally;
+  const betweenCommands = (action: () => Promise<void>) => (rest = Promise.all(latest).then(action));
+  return Object.assign(tally, { betweenCommands });
 }
 
 export async function withIoredis(scope: Scope, setup: Setup): Promise<Tally> {
@@ -107,7 +118,7 @@ export async function withIoredis(scope: Scope, setup: Setup): Promise<Tally> {
   return count(scope, 'ioredis', setup, (key) => redis.incr(key));
 }
 
-export async function withNodeRedis(scope: Scope, setup: Setup): Promise<Tally> {
+export async function withNodeRedis(scope: Scope, setup: Setup): Promise<OwnTally> {
   const nodes = setup.ports.map((port) => ({ host: HOST, port }));
   const redis = {
     plain: () => createClient({ socket: nodes[0] }),

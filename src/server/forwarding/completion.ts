@@ -95,6 +95,7 @@ export class Completion {
     const { min } = majorityKeys.routesOf(place.key).of(partition).write;
     if (!homes.includes(self) || homes.length < min || ring.isMoving(partition)) return false;
     const others = homes.filter((id) => id !== self).map((id) => peers.get(id));
+    if (!others.every((peer) => peer.mayAnswer)) return false;
     if (!(await stateTransfer.sendToAll(others, place, true))) return false;
     const merges = await Promise.allSettled(others.map((peer) => reads.catchUp(peer, place)));
     return merges.every(({ status }) => status === 'fulfilled');

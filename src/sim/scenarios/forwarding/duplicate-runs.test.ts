@@ -109,3 +109,28 @@ longTest('what only the dropped run has delivered is delivered again', async () 
   assert.deepEqual(await told({ ...story, before: read('b') }), [entry(1), [['q', []]]]);
   assert.deepEqual(await told({ ...story, before: 'XLEN q' }), [entry(1), [['q', []]]]);
 });
+
+longTest('a node that is cut off with a forwarded write of its own reports the doubt within a second', () => {
+  const settings = [['write-min-nodes', '2']];
+  const s = new Scene({ seed: 1, nodes: 3, partitions: 1, appendfsync: 'always', settings });
+  return s.play(async () => {
+    const [coordinator, asked, third] = s.cluster.homes('q');
+    await s.cluster.client().call(asked.address, ['SET', 'q', '0']);
+    // The asked node gets the write as a replica, and the coordinator's reply never follows.
+    s.cluster.network.clog(third.host, coordinator.host);
+    const { stats } = asked.server!.keys;
+    const { events } = stats;
+    const outcome = s.cluster.client().call(asked.address, ['INCR', 'q'], 20_000);
+    await s.until('the coordinator has run it', () => coordinator.server!.keys.stats.events > events);
+    s.cluster.network.clog(asked.host, coordinator.host);
+    await s.sleep(20);
+    s.cut(asked, coordinator);
+    s.cut(asked, third);
+    s.cluster.network.unclog(third.host, coordinator.host);
+    const cutAt = s.cluster.time.monotonic();
+    assert.match(String(Object.values(await outcome)), /it may have run/);
+    const ms = s.cluster.time.monotonic() - cutAt;
+    assert.ok(ms < 1000, `the error took ${ms} ms`);
+    s.cluster.network.unclog(asked.host, coordinator.host);
+  });
+});
