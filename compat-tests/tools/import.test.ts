@@ -8,6 +8,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import type { Redis } from 'ioredis';
 import { parseDouble } from '../../src/base/double.ts';
 import { ByteStream } from '../../src/cli/client/byte-stream.ts';
@@ -94,8 +95,12 @@ async function startBoth(scope: Scope, directives: Directives = {}) {
   return { redis, gramme, theirs: await redis.connect(), ours: await gramme.connect() };
 }
 
-const assertSame = async (copy: Redis, original: Redis) =>
-  assert.deepEqual(await contentsOf(copy), await contentsOf(original));
+/** Names only the keys that differ, because a diff of their contents would block the nodes in this process for seconds. */
+async function assertSame(copy: Redis, original: Redis): Promise<void> {
+  const [ours, theirs] = [await contentsOf(copy), await contentsOf(original)];
+  const different = Object.keys({ ...ours, ...theirs }).filter((key) => !isDeepStrictEqual(ours[key], theirs[key]));
+  assert.deepEqual(different, []);
+}
 
 const arrives = (copy: Redis, key: string, value: string) =>
   eventually(async () => assert.equal(await copy.get(key), value));
