@@ -1,10 +1,22 @@
 # A cluster of three on Kubernetes. docs/DEPLOYING.md says how to scale, upgrade and back it up.
+# `npm run manifest` generates this file from the Helm chart in conf/helm, with the chart's default values.
 #
 # Name your image below, make the secret, and apply. No password is in this file: the pods wait until the secret exists.
 #   kubectl create secret generic gramme --from-literal=password=$(openssl rand -hex 24) --from-literal=cluster-secret=$(openssl rand -hex 24)
 #   kubectl apply -f conf/kubernetes.yaml
 
-# For clients: redis://:PASSWORD@gramme:6379 leads to a pod that is ready.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: gramme
+spec:
+  # A write is on two nodes when it is acknowledged, so one node may be down.
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: gramme
+---
+# For clients: the name of this service leads to a pod that is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -17,11 +29,13 @@ spec:
       port: 6379
       targetPort: redis
 ---
-# For the nodes: one name with the addresses of all pods, and a name for each pod.
+# For the nodes, `connect` and the proxy: one name with the addresses of all pods, and a name for each pod.
 apiVersion: v1
 kind: Service
 metadata:
   name: gramme-nodes
+  labels:
+    app.kubernetes.io/name: gramme
 spec:
   clusterIP: None
   # A node must find the others in order to become ready.
@@ -36,17 +50,6 @@ spec:
       port: 9121
       targetPort: metrics
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: gramme
-spec:
-  # A write is on two nodes when it is acknowledged, so one node may be down.
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: gramme
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -58,6 +61,8 @@ spec:
   serviceName: gramme-nodes
   # No pod may wait for another to be ready: that one may need its data. Updates still go one pod at a time.
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
   # Time for a restarted node to get the writes that it has missed, before the next one stops.
   minReadySeconds: 10
   selector:
@@ -187,12 +192,12 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3
+          # The server fits itself into its limit of memory. What does not fit is read from the volume.
           resources:
+            limits:
+              memory: 1Gi
             requests:
               cpu: 500m
-              memory: 1Gi
-            # The server fits itself into this. What does not fit is read from the volume.
-            limits:
               memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false

@@ -1,5 +1,6 @@
 # Alerts for Gramme. Name this file under `rule_files` in prometheus.yml, and scrape the metrics-port of each node in a
-# job named gramme. `critical`: clients fail or data is at risk. `warning`: look at it today.
+# job named gramme, and that of each proxy in a job named gramme-proxy.
+# `critical`: clients fail or data is at risk. `warning`: look at it today.
 groups:
   - name: gramme-nodes
     rules:
@@ -181,3 +182,32 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} expires within 30 days, or has expired
           description: Clients and other nodes refuse an expired certificate. docs/SECURITY.md says how to renew it.
+
+  - name: gramme-proxies
+    rules:
+      - alert: GrammeProxyDown
+        expr: up{job="gramme-proxy"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The proxy at {{ $labels.instance }} does not answer
+          description: The programs on its machine can't reach the cluster. Start it again, and read why it has ended with journalctl -u gramme-proxy.
+      - alert: GrammeProxyHasNoNode
+        expr: gramme_proxy_ready == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The proxy at {{ $labels.instance }} finds no node that takes commands
+          description: Its log names the cause for each node. If gramme status is well, check the firewall and the certificates on the proxy's machine.
+      - alert: GrammeProxyWritesInDoubt
+        expr: increase(gramme_proxy_in_doubt_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The proxy at {{ $labels.instance }} could not learn whether some writes have run
+          description: Their programs have got INDOUBT. gramme status --events shows which nodes have failed, and docs/reference/ERRORS.md#connect-and-the-proxy has the other causes.
+      - alert: GrammeProxyDropsClients
+        expr: increase(gramme_proxy_dropped_clients_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The proxy at {{ $labels.instance }} has refused or closed clients ({{ $labels.reason }})
+          description: Its log names the limit or the cause, and docs/PROXY.md#when-something-is-wrong has the remedies.

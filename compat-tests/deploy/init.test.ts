@@ -9,95 +9,19 @@ import * as tls from 'node:tls';
 import { Queue, QueueEvents, Worker } from 'bullmq';
 import { Redis } from 'ioredis';
 import { connect } from '../../src/client.ts';
-import { longTest } from '../../src/sim/effort.ts';
+import { longTest, releaseTest } from '../../src/sim/effort.ts';
 import { FOLDER, interpreter, needing, pythonWith } from '../clients/programs/interpreters.ts';
 import { Child } from '../harness/child.ts';
 import { atEnd, type Scope } from '../harness/scope.ts';
-import { DEADLINE_MS, eventually, sleep } from '../harness/waiting.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 import { blocksOf } from '../manual/pages.ts';
 import { editString, skip as noBrowser, openKey, openTab, says } from '../tools/console-page.ts';
-import { installPackage } from './installed-package.ts';
-import { isolate, scratchDirectory } from './isolation.ts';
-import { forwardPorts, LinuxHost } from './linux-host.ts';
-import { Network } from './network.ts';
+import { isolate } from './isolation.ts';
+import { Operator, SETTLE_MS } from './operator.ts';
 
 const skip = isolate();
-const NAT_ADDRESS = '198.51.100.200';
 /** A first seed would found a cluster this long after it has logged that it waits. */
 const FOUNDS_ALONE_MS = 5000;
-const SETTLE_MS = 3 * DEADLINE_MS;
-let made: { prefix: string; network: Network } | undefined;
-
-/** The operator's machine, with a project that has the package. */
-class Operator {
-  readonly cwd = scratchDirectory('operator');
-  readonly path: string;
-  readonly network: Network;
-
-  constructor(private readonly scope: Scope) {
-    made ??= { prefix: installPackage(), network: new Network() };
-    this.network = made.network;
-    this.path = `${made.prefix}/bin:/usr/sbin:/usr/bin:/sbin:/bin`;
-    fs.symlinkSync(`${made.prefix}/node_modules`, `${this.cwd}/node_modules`);
-  }
-
-  launch(script: string): Child {
-    return new Child(this.scope, ['sh', '-ec', script], { name: script, cwd: this.cwd, env: { PATH: this.path } });
-  }
-
-  async run(script: string): Promise<string> {
-    const { code, output } = await this.launch(script).exited(SETTLE_MS);
-    assert.equal(code, 0, output);
-    return output;
-  }
-
-  file(name: string): string {
-    return `${this.cwd}/gramme-cluster/${name}`;
-  }
-
-  /** Returns the options with which the application logs in. */
-  get login() {
-    const password = /PASSWORD=(\w+)/.exec(fs.readFileSync(this.file('app.env'), 'utf8'))![1];
-    return { username: 'app', password, tls: { ca: fs.readFileSync(this.file('ca.crt')) } };
-  }
-
-  /** Waits until the status says that all is well with these members, and warns of nothing. */
-  allIsWell(addresses: readonly string[]): Promise<void> {
-    return eventually(async () => {
-      const status = JSON.parse(await this.run('. gramme-cluster/ops.env; sleep 1; gramme status --check --json'));
-      const members = status.nodes.filter((node: { member: boolean }) => node.member);
-      assert.deepEqual(members.map((node: { address: string }) => node.address).sort(), addresses.toSorted());
-      assert.deepEqual(status.warnings, []);
-    }, SETTLE_MS);
-  }
-
-  /** Copies a node's folder to a machine, and runs its script there. */
-  install(host: LinuxHost, folder = this.file(host.name)) {
-    const copy = scratchDirectory('copy');
-    fs.cpSync(folder, copy, { recursive: true });
-    return host.run('sh', `${copy}/install.sh`);
-  }
-
-  async installAll(hosts: readonly LinuxHost[]): Promise<void> {
-    for (const host of hosts) {
-      const { code, output } = await this.install(host);
-      assert.equal(code, 0, output);
-    }
-  }
-
-  /** Makes machines with these names. The first resolves its own name to loopback, and the second is behind a NAT. */
-  machines(names: readonly string[]): LinuxHost[] {
-    const links = names.map(() => this.network.attach());
-    if (names.length > 1) forwardPorts(this.scope, NAT_ADDRESS, links[1], [6379, 16_379, 26_379]);
-    const hostsOf = (own: number) =>
-      names.map(
-        (name, i) => `${i === 1 ? NAT_ADDRESS : i === 0 && own === 0 ? '127.0.1.1' : links[i].address} ${name}\n`,
-      );
-    fs.writeFileSync(`${this.cwd}/hosts`, hostsOf(-1).join(''));
-    execFileSync('mount', ['--bind', `${this.cwd}/hosts`, '/etc/hosts']);
-    return names.map((name, i) => new LinuxHost(this.scope, name, links[i], this.path, hostsOf(i).join('')));
-  }
-}
 
 async function serialAt(host: string, ca: Buffer): Promise<string> {
   const socket = tls.connect({ host, port: 6379, ca });
@@ -181,6 +105,12 @@ longTest('three machines form a cluster by name, get a fourth and new certificat
       assert.deepEqual(await runsJobs(t, '', worker, [ruby, 'sidekiq_jobs.rb']), { sum: 1225, retries: 1, waiting: 0 });
     }),
   );
+  await t.test("the manual's Sentinel client for ioredis logs in with TLS", async () => {
+    const [code] = blocksOf('docs/reference/OTHER-CLIENTS.md', 'js');
+    const file = `${operator.prefix}/node_modules/gramme/visits.mjs`;
+    fs.writeFileSync(file, `${code}await redis.del('visits'); redis.disconnect();`);
+    assert.equal(await operator.run(`. gramme-cluster/app.env; node ${file}`), '1\n');
+  });
   await t.test(
     "the manual's Sentinel client for redis-py logs in with TLS",
     needing('the Python package redis', pythonWith('redis'), async (python) => {
@@ -245,7 +175,7 @@ longTest(
     await operator.run('gramme init 127.0.0.11 --local --out rehearsal');
 
     // Under the umask 027, npm makes these folders as the test does.
-    execFileSync('chmod', ['750', `${made!.prefix}/node_modules`, `${made!.prefix}/node_modules/gramme/dist`]);
+    execFileSync('chmod', ['750', `${operator.prefix}/node_modules`, `${operator.prefix}/node_modules/gramme/dist`]);
     const refusal = await operator.install(host);
     assert.deepEqual([refusal.code, fs.existsSync(`${host.root}/etc/gramme`)], [1, false]);
     await operator.run(/strict umask.*\n(.*)/.exec(refusal.output)![1]);
@@ -389,3 +319,23 @@ longTest('install.sh fails if the node ends after it has opened its port for cli
   assert.match(output, /the node does not run at port 6379/);
   assert.deepEqual([code, fs.existsSync(`${host.root}/etc/gramme/has-run`)], [1, false]);
 });
+
+releaseTest(
+  "the manual's lines for plain text serve a Sentinel client that has only a password",
+  { skip },
+  async (t) => {
+    const operator = new Operator(t);
+    const hosts = ['127.0.0.21', '127.0.0.22', '127.0.0.23'];
+    await operator.run(`gramme init ${hosts.join(' ')} --local`);
+    for (const host of hosts) {
+      const file = operator.file(`${host}/gramme.conf`);
+      const kept = fs.readFileSync(file, 'utf8').replace(/^(port|sentinel-tls|user default) .*/gm, '');
+      fs.writeFileSync(file, kept + blocksOf('docs/reference/OTHER-CLIENTS.md', 'conf')[0]);
+      operator.launch(`exec gramme-server ${file}`);
+    }
+    const sentinels = hosts.map((host) => ({ host, port: 26_379 }));
+    const redis = new Redis({ name: 'mymaster', sentinels, password: 'PASSWORD' }).on('error', () => {});
+    atEnd(t, () => redis.disconnect());
+    await eventually(async () => assert.equal(await redis.set('a', 1), 'OK'));
+  },
+);

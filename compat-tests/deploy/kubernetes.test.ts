@@ -1,36 +1,58 @@
 // @isolation process
 /**
- * The life of a cluster that is started from conf/kubernetes.yaml and looked after as docs/DEPLOYING.md says. Clients
+ * The life of a cluster that is started from conf/kubernetes.yaml or from the chart, and looked after as docs/DEPLOYING.md says. Clients
  * write all the while, and after each step every acknowledged write is read at every pod.
  */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
+import { renderChart } from '../../scripts/release/chart.ts';
+import { issue, newAuthority, newKey } from '../../src/cli/init/certificates.ts';
+import { readHost } from '../../src/cli/init/hosts.ts';
 import { effort, tieredTest, tiers } from '../../src/sim/effort.ts';
+import { needs } from '../harness/programs.ts';
 import { sleep } from '../harness/waiting.ts';
 import { allIsWell } from './all-is-well.ts';
 import { FEWER_PARTITIONS } from './container.ts';
 import { assertHas, Load, ownCopy, withClient } from './load.ts';
 import { machine, skip } from './machine.ts';
-import { newSecret } from './manifest.ts';
-import { Namespace } from './stateful-set.ts';
+import { MANIFEST, newSecret } from './manifest.ts';
+import { read } from './project.ts';
+import { type Installation, Namespace } from './stateful-set.ts';
 import { ALL_STEPS, type Story, stepsOf } from './steps.ts';
 
-const STORIES = tiers<Story>(
+/** Returns an installation of the chart under another name, with TLS and two groups. */
+async function fromChart(): Promise<Omit<Installation, 'directives'>> {
+  const authority = await newAuthority();
+  const { certificate, key } = await issue(authority, readHost('queues'), [], newKey());
+  const files = { 'tls.crt': certificate, 'tls.key': key, 'ca.crt': authority.certificate };
+  return {
+    manifest: renderChart('queues', { tls: { secretName: 'tls' }, groups: { locks: ['lock:'], sets: ['set:', 's:'] } }),
+    secrets: [
+      { ...newSecret(), name: 'queues' },
+      { name: 'tls', data: files },
+    ],
+    tls: { ca: authority.certificate, servername: 'queues' },
+  };
+}
+
+const STORIES = tiers<Story & { usesChart?: boolean }>(
   [],
   [{ name: 'pods become a cluster', directives: FEWER_PARTITIONS, steps: 1 }],
   [
     { name: 'pods of the manifest as it is keep their data', directives: [], steps: effort(2, ALL_STEPS) },
     { name: 'a cluster on Kubernetes loses nothing', directives: FEWER_PARTITIONS, steps: ALL_STEPS },
+    { name: 'pods of the chart keep their data, with TLS', directives: FEWER_PARTITIONS, steps: 3, usesChart: true },
   ],
 );
 
-for (const { name, directives, steps } of STORIES)
-  tieredTest(name, { skip }, async (t) => {
-    const [{ image, network }, secret] = [machine(), newSecret()];
-    const live = new Namespace('live', image, network, secret, directives);
+for (const { name, directives, steps, usesChart } of STORIES)
+  tieredTest(name, { skip: skip || (usesChart === true && needs('helm')) }, async (t) => {
+    const { image, network } = machine();
+    const files = usesChart ? await fromChart() : { manifest: read(MANIFEST), secrets: [newSecret()] };
+    const live = new Namespace('live', image, network, { ...files, directives });
     // the careless drill: with the same secret, on the same network
-    const drill = new Namespace('drill', image, network, secret, directives);
+    const drill = new Namespace('drill', image, network, { ...files, directives });
     const load = new Load(() => live.endpoints());
     t.after(() => Promise.all([load.stop(), live.killAll(), drill.killAll()]));
     const step = stepsOf(t, steps);
@@ -56,8 +78,8 @@ for (const { name, directives, steps } of STORIES)
     await step('three pods become a cluster, which wants the password', async () => {
       await live.scale();
       await nothingIsLost(3);
-      const { host, port } = live.endpoints()[0];
-      await assert.rejects(withClient({ host, port }, (client) => client.get('key:0')));
+      const { host, port, tls } = live.endpoints()[0];
+      await assert.rejects(withClient({ host, port, tls }, (client) => client.get('key:0')));
       await ask('MSET', ...names.flatMap((name) => [name, 'first']));
     });
 

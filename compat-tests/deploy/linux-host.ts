@@ -9,6 +9,7 @@ import { DEADLINE_MS } from '../harness/waiting.ts';
 import { scratchDirectory } from './isolation.ts';
 import type { Link } from './network.ts';
 
+const SERVICES = ['gramme', 'gramme-proxy'];
 const OWN_FOLDERS = ['/etc', '/var/lib', '/var/log', '/var/backups'];
 
 export class LinuxHost {
@@ -34,7 +35,7 @@ export class LinuxHost {
     fs.writeFileSync(`${this.root}/var/log/gramme.log`, '');
     const hide = showOnFailure(this);
     atEnd(scope, async () => {
-      if (this.pid !== null) process.kill(this.pid, 'SIGKILL');
+      for (const pid of SERVICES.map((service) => this.pidOf(service))) if (pid !== null) process.kill(pid, 'SIGKILL');
       hide();
     });
   }
@@ -43,9 +44,25 @@ export class LinuxHost {
     return this.read('/var/log/gramme.log');
   }
 
-  /** The process of the service, or null. */
+  /** The process of the node, or null. */
   get pid(): number | null {
-    return fs.existsSync(`${this.root}/var/lib/gramme.pid`) ? Number(this.read('/var/lib/gramme.pid')) : null;
+    return this.pidOf('gramme');
+  }
+
+  private pidOf(service: string): number | null {
+    const file = `/var/lib/${service}.pid`;
+    return fs.existsSync(this.root + file) ? Number(this.read(file)) : null;
+  }
+
+  /** The words before a command that is to run in the machine's network, with the test's files. */
+  get inNetwork(): string[] {
+    return ['nsenter', `--net=${this.link.namespace}`];
+  }
+
+  /** The words before a command that is to run on the machine. */
+  get inside(): string[] {
+    const mounts = OWN_FOLDERS.map((folder) => `mount --bind ${this.root}${folder} ${folder}`);
+    return [...this.inNetwork, 'unshare', '--mount', 'sh', '-ec', `${mounts.join('\n')}\nexec "$@"`, 'sh'];
   }
 
   read(file: string): string {
@@ -54,11 +71,8 @@ export class LinuxHost {
 
   /** Runs a command as root. */
   run(...command: string[]): Promise<{ code: number | null; output: string }> {
-    const mounts = OWN_FOLDERS.map((folder) => `mount --bind ${this.root}${folder} ${folder}`);
-    const enter = ['nsenter', `--net=${this.link.namespace}`, 'unshare', '--mount'];
-    const line = [...enter, 'sh', '-ec', `${mounts.join('\n')}\nexec "$@"`, 'sh', ...command];
     const options = { name: `${command.join(' ')} at ${this.name}`, env: { PATH: this.path }, cwd: '/' };
-    return new Child(this.scope, line, options).exited(2 * DEADLINE_MS);
+    return new Child(this.scope, [...this.inside, ...command], options).exited(2 * DEADLINE_MS);
   }
 }
 

@@ -1,6 +1,7 @@
 /** Clients that write all the time, through whichever nodes are offered to them, and remember what was acknowledged. */
 
 import assert from 'node:assert/strict';
+import type { ConnectionOptions } from 'node:tls';
 import { Redis } from 'ioredis';
 import { effort } from '../../src/sim/effort.ts';
 import { DEADLINE_MS, eventually, sleep } from '../harness/waiting.ts';
@@ -9,6 +10,7 @@ export interface Endpoint {
   host: string;
   port: number;
   password?: string;
+  tls?: ConnectionOptions;
 }
 
 const WRITERS = 2;

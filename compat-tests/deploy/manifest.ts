@@ -1,4 +1,4 @@
-/** Reads conf/kubernetes.yaml. The types have only the fields that the tests act on. */
+/** Reads conf/kubernetes.yaml, or another rendering of the chart. The types have only the fields that the tests act on. */
 import assert from 'node:assert/strict';
 import { execSync } from 'node:child_process';
 import { parseAllDocuments } from 'yaml';
@@ -15,12 +15,13 @@ export interface Probe {
 
 export interface Variable {
   name: string;
-  valueFrom: { fieldRef?: { fieldPath: string }; secretKeyRef?: { name: string; key: string } };
+  value?: string;
+  valueFrom?: { fieldRef?: { fieldPath: string }; secretKeyRef?: { name: string; key: string } };
 }
 
 export interface PodSpec {
   securityContext: { runAsUser: number; runAsGroup: number; fsGroup: number };
-  volumes: { name: string }[];
+  volumes: { name: string; secret?: { secretName: string; defaultMode: number } }[];
   containers: {
     command?: string[];
     args: string[];
@@ -47,12 +48,17 @@ export interface StatefulSet {
 }
 
 export interface Service {
-  metadata: { name: string };
-  spec: { clusterIP?: string; publishNotReadyAddresses?: boolean; selector: Labels; ports: { targetPort: string }[] };
+  metadata: { name: string; labels?: Labels };
+  spec: {
+    clusterIP?: string;
+    publishNotReadyAddresses?: boolean;
+    selector: Labels;
+    ports: { name: string; targetPort: string }[];
+  };
 }
 
-export function objectsOf<T>(kind: string): T[] {
-  return parseAllDocuments(read(MANIFEST))
+export function objectsOf<T>(kind: string, manifest = read(MANIFEST)): T[] {
+  return parseAllDocuments(manifest)
     .map((document) => document.toJS())
     .filter((object) => object.kind === kind);
 }

@@ -20,34 +20,40 @@ export interface Placement {
   subdomain: string;
   machine: string;
   link: Link;
-  secret: Secret;
+  secrets: readonly Secret[];
   /** The directory of each claimed volume. */
   claims: Record<string, string>;
   /** Beside those of the manifest. */
   directives: readonly string[];
 }
 
-function resolve({ name, valueFrom: { fieldRef, secretKeyRef } }: Variable, at: Placement): string {
+const dataOf = (secret: string | undefined, at: Placement) => at.secrets.find(({ name }) => name === secret)?.data;
+
+function resolve({ name, value: given, valueFrom = {} }: Variable, at: Placement): string {
+  const { fieldRef, secretKeyRef } = valueFrom;
   const fields: Record<string, string> = {
     'metadata.name': at.name,
     'metadata.namespace': at.namespace,
     'spec.nodeName': at.machine,
   };
-  const value =
-    secretKeyRef?.name === at.secret.name ? at.secret.data[secretKeyRef.key] : fields[fieldRef?.fieldPath ?? ''];
+  const value = given ?? dataOf(secretKeyRef?.name, at)?.[secretKeyRef!.key] ?? fields[fieldRef?.fieldPath ?? ''];
   assert.ok(value !== undefined, `${name} has no value`);
   return value;
 }
 
 function directoryOf(volume: string, spec: PodSpec, at: Placement): string {
   if (volume in at.claims) return at.claims[volume];
-  assert.ok(
-    spec.volumes.some(({ name }) => name === volume),
-    `there is no volume ${volume}`,
-  );
-  const empty = scratchDirectory(volume);
-  fs.chmodSync(empty, 0o777);
-  return empty;
+  const declared = spec.volumes.find(({ name }) => name === volume);
+  assert.ok(declared !== undefined, `there is no volume ${volume}`);
+  const directory = scratchDirectory(volume);
+  const { secret } = declared;
+  if (secret === undefined) fs.chmodSync(directory, 0o777);
+  else
+    for (const [file, text] of Object.entries(dataOf(secret.secretName, at)!)) {
+      fs.writeFileSync(`${directory}/${file}`, text, { mode: secret.defaultMode });
+      fs.chownSync(`${directory}/${file}`, 0, spec.securityContext.fsGroup);
+    }
+  return directory;
 }
 
 export class Pod extends Container {

@@ -1,4 +1,4 @@
-/** What Kubernetes does with conf/kubernetes.yaml in one namespace: it keeps pods, their volumes and their names. */
+/** What Kubernetes does with a manifest in one namespace: it keeps pods, their volumes and their names. */
 import assert from 'node:assert/strict';
 import { newVolume, whileRunning } from './container.ts';
 import type { Image } from './image.ts';
@@ -10,23 +10,35 @@ import { DOMAIN, Pod } from './pod.ts';
 /** With more pods than this, some share a machine. */
 const MACHINES = 3;
 
-const [{ metadata, spec }] = objectsOf<StatefulSet>('StatefulSet');
-const selects = ({ spec: { selector } }: Service) =>
-  Object.entries(selector).every(([label, value]) => spec.template.metadata.labels[label] === value);
-const services = objectsOf<Service>('Service').filter(selects);
+export interface Installation {
+  /** The text of the manifest. */
+  manifest: string;
+  /** The first has the password. */
+  secrets: readonly Secret[];
+  /** The pods get these beside those of the manifest. */
+  directives: readonly string[];
+  /** The options of a client, if the pods speak TLS. */
+  tls?: Endpoint['tls'];
+}
 
 export class Namespace {
   /** By ordinal. */
   private readonly running = new Map<number, Pod>();
   private readonly claims = new Map<number, Record<string, string>>();
+  private readonly set: StatefulSet;
+  private readonly services: Service[];
 
   constructor(
     private readonly name: string,
     private readonly image: Image,
     private readonly network: Network,
-    private readonly secret: Secret,
-    private readonly directives: readonly string[],
+    private readonly installation: Installation,
   ) {
+    [this.set] = objectsOf<StatefulSet>('StatefulSet', installation.manifest);
+    const { spec } = this.set;
+    const selects = ({ spec: { selector } }: Service) =>
+      Object.entries(selector).every(([label, value]) => spec.template.metadata.labels[label] === value);
+    this.services = objectsOf<Service>('Service', installation.manifest).filter(selects);
     assert.equal(spec.podManagementPolicy, 'Parallel', 'pods are started here without waiting for each other');
     network.zones.push((name) => this.lookUp(name));
   }
@@ -41,16 +53,17 @@ export class Namespace {
 
   /** Where the service for clients leads to now. */
   endpoints(): Endpoint[] {
-    const service = services.find(({ spec }) => spec.clusterIP !== 'None')!;
+    const service = this.services.find(({ spec }) => spec.clusterIP !== 'None')!;
     return this.behind(service).map((pod) => ({
       host: pod.address,
       port: pod.portNamed(service.spec.ports[0].targetPort),
-      password: this.secret.data['password'],
+      password: this.installation.secrets[0].data['password'],
+      tls: this.installation.tls,
     }));
   }
 
   /** Without a number: as many pods as the manifest says. Volumes stay when their pods go. */
-  async scale(replicas = spec.replicas): Promise<void> {
+  async scale(replicas = this.set.spec.replicas): Promise<void> {
     await this.remove([...this.running.keys()].filter((ordinal) => ordinal >= replicas));
     for (let ordinal = 0; ordinal < replicas; ordinal++) if (!this.running.has(ordinal)) this.create(ordinal);
     await this.ready();
@@ -107,6 +120,7 @@ export class Namespace {
   }
 
   private create(ordinal: number): void {
+    const { metadata, spec } = this.set;
     const { fsGroup } = spec.template.spec.securityContext;
     const claims =
       this.claims.get(ordinal) ??
@@ -120,9 +134,9 @@ export class Namespace {
       subdomain: spec.serviceName,
       machine: `machine-${ordinal % MACHINES}`,
       link: this.network.attach(),
-      secret: this.secret,
+      secrets: this.installation.secrets,
       claims,
-      directives: this.directives,
+      directives: this.installation.directives,
     });
     this.running.set(ordinal, pod);
   }
@@ -133,12 +147,12 @@ export class Namespace {
 
   /** A headless service has the addresses of its pods. The set's own service also gives each pod a name. */
   private lookUp(name: string): string[] {
-    return services
+    return this.services
       .filter((service) => service.spec.clusterIP === 'None')
       .flatMap((service) => {
         const own = `${service.metadata.name}.${this.name}.svc.${DOMAIN}`;
         const isNamed = (pod: Pod) =>
-          service.metadata.name === spec.serviceName && name === `${pod.spec.hostname}.${own}`;
+          service.metadata.name === this.set.spec.serviceName && name === `${pod.spec.hostname}.${own}`;
         return this.behind(service).filter((pod) => name === own || isNamed(pod));
       })
       .map((pod) => pod.address);

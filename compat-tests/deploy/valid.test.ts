@@ -2,7 +2,7 @@
 /**
  * The files to deploy with are valid by the word of their own tools: Compose, and a real API server of Kubernetes on
  * loopback. Without these on the PATH the tests are skipped; conda-forge has them as docker-compose, kubernetes-server,
- * kubernetes-client and etcd.
+ * kubernetes-client, kubernetes-helm and etcd.
  */
 
 import assert from 'node:assert/strict';
@@ -11,6 +11,7 @@ import { generateKeyPairSync, randomUUID } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { promisify } from 'node:util';
+import { CHART } from '../../scripts/release/chart.ts';
 import { releaseTest, test } from '../../src/sim/effort.ts';
 import { Child } from '../harness/child.ts';
 import { freshDirectory } from '../harness/directories.ts';
@@ -27,7 +28,7 @@ import { commandInHeader, read } from './project.ts';
 const work = freshDirectory();
 
 const noCompose = needs('docker-compose');
-const noKubernetes = needs('kube-apiserver') || needs('etcd') || needs('kubectl');
+const noKubernetes = needs('kube-apiserver') || needs('etcd') || needs('kubectl') || needs('helm');
 
 function write(name: string, content: string): string {
   fs.writeFileSync(path.join(work, name), content);
@@ -146,15 +147,15 @@ releaseTest('Kubernetes takes the manifest, under its strictest rules', { skip: 
   await shell('kubectl label namespace live pod-security.kubernetes.io/warn=restricted');
   const applied = await shell(`${commandInHeader(MANIFEST, 'kubectl apply')} --validate=strict --warnings-as-errors`);
   assert.deepEqual(applied.trim().split('\n'), [
+    'poddisruptionbudget.policy/gramme created',
     'service/gramme created',
     'service/gramme-nodes created',
-    'poddisruptionbudget.policy/gramme created',
     'statefulset.apps/gramme created',
   ]);
 
   // the pods need a secret that only the operator can make
   const [set] = objectsOf<StatefulSet>('StatefulSet');
-  const wanted = set.spec.template.spec.containers[0].env.flatMap(({ valueFrom }) => valueFrom.secretKeyRef ?? []);
+  const wanted = set.spec.template.spec.containers[0].env.flatMap(({ valueFrom }) => valueFrom?.secretKeyRef ?? []);
   const secret = JSON.parse(await shell(`${commandInHeader(MANIFEST, 'kubectl create secret')} --output json`));
   assert.deepEqual(
     [...new Set(wanted.map(({ name, key }) => `${name}/${key}`))].sort(),
@@ -162,4 +163,21 @@ releaseTest('Kubernetes takes the manifest, under its strictest rules', { skip: 
   );
   const [budget] = objectsOf<{ spec: { selector: unknown } }>('PodDisruptionBudget');
   assert.deepEqual(budget.spec.selector, { matchLabels: set.spec.template.metadata.labels });
+
+  // Helm installs and upgrades a release with every option that needs no operator
+  const values = {
+    image: { pullSecrets: ['registry'] },
+    groups: { all: ['*'] },
+    extraArgs: ['--databases', '32'],
+    secret: { password: 'a "password"', clusterSecret: 'secret' },
+    tls: { secretName: 'tls' },
+    storage: { className: 'fast' },
+    nodeSelector: { disk: 'ssd' },
+    tolerations: [{ key: 'database', operator: 'Exists' }],
+  };
+  const install = `helm upgrade --install other ${CHART} --values ${write('values.json', JSON.stringify(values))}`;
+  assert.match(await shell(install), /other-2\.other-nodes\.live\.svc:6379/);
+  assert.match(await shell(`${install} --set replicas=5,updateStrategy=OnDelete`), /REVISION: 2/);
+  // and it adopts the objects that kubectl has made
+  assert.match(await shell(`helm install gramme ${CHART} --take-ownership`), /STATUS: deployed/);
 });

@@ -13,13 +13,6 @@ export function blocksOf(page: string, language: string): string[] {
   return blocks;
 }
 
-/** Returns the code blocks within the list items of one section, in any language and without their indentation. */
-export function stepsOf(page: string, heading: string): string[] {
-  const [section] = readFileSync(join(ROOT, page), 'utf8').split(`\n## ${heading}\n`)[1].split('\n## ');
-  const blocks = section.matchAll(/^( +)```\w+\n(.*?)^ +```/gms);
-  return [...blocks].map(([, indent, code]) => code.replace(new RegExp(`^${indent}`, 'gm'), ''));
-}
-
 /** Makes a temporary directory in which a module can import the packages of this repository. */
 export function scratchProject(scope: Scope): string {
   const directory = temporaryDirectory(scope);

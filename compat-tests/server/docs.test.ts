@@ -67,7 +67,7 @@ test('docs/reference/METRICS.md has the metrics and labels that nodes report', (
   const isOfProxy = (name: string) => name.startsWith('gramme_proxy_');
   assert.deepEqual(new Set(documented), new Set(reported.filter((name) => !isOfProxy(name))));
   for (const name of reported.filter(isOfProxy))
-    assert.ok(read('docs/CLIENTS.md').includes(`\`${name.replace('gramme_proxy_', '')}\``), name);
+    assert.ok(read('docs/PROXY.md').includes(`\`${name.replace('gramme_proxy_', '')}\``), name);
 });
 
 test('docs/reference/METRICS.md has exactly one row for each metric', () => {
@@ -127,10 +127,15 @@ test('the index of the manual, or that of the internals, lists every page', () =
   );
 });
 
-test('the README and the guide have less than 315,000 bytes', () => {
+test('the README and the guide have less than 290,000 bytes', () => {
   const pages = FILES.filter((file) => /^(README|docs\/[^/]*)\.md$/.test(file));
   const bytes = pages.reduce((sum, file) => sum + Buffer.byteLength(read(file)), 0);
-  assert.ok(bytes < 315_000, `they have ${bytes} bytes; "The manual" in CONTRIBUTING.md says what to remove`);
+  assert.ok(bytes < 290_000, `they have ${bytes} bytes; "The manual" in CONTRIBUTING.md says what to remove`);
+});
+
+test('the README has at most 170 lines, and the move from Sentinel at most 2,000 words', () => {
+  assert.ok(read('README.md').trimEnd().split('\n').length <= 170);
+  assert.ok(read('docs/FROM-SENTINEL.md').trim().split(/\s+/).length <= 2000);
 });
 
 test('the pages that sources and configuration files name are there', () => {
@@ -201,7 +206,9 @@ test('docs/reference/ERRORS.md has each error of src/base/errors.ts that Redis l
 });
 
 test('docs/reference/ERRORS.md quotes the errors of other files as they are, and has all that speak of the cluster', () => {
-  const server = SOURCES.filter((file) => /^src\/(?!cli|sim)/.test(file) && !file.endsWith('.test.ts')).map(read);
+  const server = SOURCES.filter((file) => /^src\/(?!cli\/(?!proxy)|sim)/.test(file) && !file.endsWith('.test.ts')).map(
+    read,
+  );
   const literals = server.flatMap((source) =>
     [...source.matchAll(/(['`])([A-Z]{3,} .*?)\1/g)].map(([, , text]) => text.replace(/\$\{.*?\}/g, '<>')),
   );
@@ -210,7 +217,9 @@ test('docs/reference/ERRORS.md quotes the errors of other files as they are, and
     (quote) => typeof quote === 'string' && !literals.includes(quote.replace(/<.*?>/g, '<>')),
   );
   assert.deepEqual(gone, []);
-  const ofCluster = literals.filter((text) => /^(TRYAGAIN|NOREPLICAS|CLUSTERDOWN|LOADING|DATALOSS) /.test(text));
+  const ofCluster = literals.filter((text) =>
+    /^(TRYAGAIN|NOREPLICAS|CLUSTERDOWN|LOADING|DATALOSS|ABORTED) /.test(text),
+  );
   assert.deepEqual(
     ofCluster.filter((text) => !page.includes(text)),
     [],

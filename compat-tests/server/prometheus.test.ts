@@ -16,6 +16,7 @@ import { ROOT } from '../harness/project.ts';
 import { type Scope, shared } from '../harness/scope.ts';
 import { startNode } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
+import { startProxy } from '../proxy/proxy.ts';
 
 const CONF = path.join(ROOT, 'conf');
 const RULES = path.join(CONF, 'prometheus-rules.yaml');
@@ -27,7 +28,7 @@ const panels: Query[] = JSON.parse(fs.readFileSync(path.join(CONF, 'grafana-dash
   (panel: { targets?: Query[] }) => panel.targets ?? [],
 );
 
-/** `/metrics` of a node with a disk, a bus, a group and another site. */
+/** `/metrics` of a node with a disk, a bus, a group and another site, followed by that of a proxy. */
 const metricsPage = shared(async (scope) => {
   const [metrics, ...ports] = [await freePort(), await freePort(), await freePort()];
   for (const i of [0, 1])
@@ -39,10 +40,11 @@ const metricsPage = shared(async (scope) => {
         ...{ 'linearizable-keys': 'locks lock:', 'site-owner': 'lock:* a' },
       },
     });
+  const ofProxy = await (await fetch(`${(await startProxy(scope, [await startNode(scope)])).pages}/metrics`)).text();
   return eventually(async () => {
     const page = await (await fetch(`http://127.0.0.1:${metrics}/metrics`)).text();
     assert.ok(page.includes('gramme_site_state{'), 'the node knows no other site');
-    return page;
+    return page + ofProxy;
   });
 });
 
@@ -59,7 +61,7 @@ function accepts(scope: Scope, command: string, content: object): void {
   assert.equal(status, 0, said);
 }
 
-test('rules and dashboard name only metrics and labels that a node has', async () => {
+test('rules and dashboard name only metrics and labels that a node or a proxy has', async () => {
   const samples = (await metricsPage()).split('\n');
   const asked = [...rules, ...panels].flatMap(({ expr }) => [
     ...expr.matchAll(/\b((?:gramme|process|nodejs)_\w+)(?:\{(.*?)\})?/g),
@@ -92,9 +94,15 @@ longTest('alerts fire for the node that has the trouble, and not for the one tha
     { series: `gramme_${name}{instance="well"${labels}}`, values: well },
   ];
   const firing = ['GrammeDiskGettingFull', 'GrammeDiskAboutToBeFull', 'GrammePeerMissing', 'GrammeSlow'];
+  firing.push('GrammeProxyDown', 'GrammeProxyHasNoNode', 'GrammeProxyWritesInDoubt', 'GrammeProxyDropsClients');
   const input = [
     ...series('disk_used_ratio', '0.85x30', '0.5x30'),
     ...series('disk_full_in_seconds', '3000-60x30', '100000x30'),
+    { series: 'up{job="gramme-proxy",instance="ill"}', values: '0x30' },
+    { series: 'up{job="gramme-proxy",instance="well"}', values: '1x30' },
+    ...series('proxy_ready', '0x30', '1x30'),
+    ...series('proxy_in_doubt_total', '0x20 1x10', '4x30'),
+    ...series('proxy_dropped_clients_total', '0x20 1x10', '4x30', ',reason="gap"'),
     ...series('members_missing', '1x30', '0x30'),
     ...series('request_duration_seconds_count', '0+1000x30', '0+1000x30'),
     ...series('request_duration_seconds_bucket', '0+900x30', '0+999x30', ',le="0.262144"'),

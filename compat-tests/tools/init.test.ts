@@ -228,8 +228,9 @@ test('a further node has the edits of the others, but none of their own lines', 
   assert.match(said, /Install the folder of a.example.org again/);
   assert.match(said, /fourth node ends the lead.*warning: With two nodes, one failure stops reads and writes/s);
   assert.doesNotMatch(said, /CONFIG SET/);
-  const list = before['ops.env'].replace(/NODES=.*/, '$&,10.0.0.2:6379');
-  assert.deepEqual({ ...contents(out), ...before, 'ops.env': list }, contents(out));
+  for (const name of ['ops.env', 'app.env', 'proxy.env'])
+    before[name] = before[name].replace(/(NODES|HOSTS)=.*/, '$&,10.0.0.2:6379');
+  assert.deepEqual({ ...contents(out), ...before }, contents(out));
   const [old, added] = ['a.example.org', '10.0.0.2'].map(configOf);
   const differing = added.match(['*']).filter(([name, value]) => old.match([name])[0][1] !== value);
   assert.deepEqual(Object.fromEntries(differing), {
@@ -274,7 +275,7 @@ test('a renewal changes only certificates, and replaces a key that was removed',
   for (const host of THREE) assert.ok(new X509Certificate(read(`${host}/node.crt`)).verify(authority.publicKey));
 });
 
-test('ops.env lists all nodes, also after --add to a file with edits', async (t) => {
+test('each .env file lists all nodes, also after --add to a file with edits', async (t) => {
   const { out, init, read, variable } = await cluster(t, THREE);
   const nodes = () => variable('ops.env', 'GRAMME_NODES').split(',');
   const three = ['gramme-1.example.org:6379', '10.0.0.2:6379', '[fd00::3]:6379'];
@@ -285,6 +286,11 @@ test('ops.env lists all nodes, also after --add to a file with edits', async (t)
   fs.writeFileSync(`${out}/ops.env`, read('ops.env').replace(',fourth:6379', ''));
   await init('--add', 'fifth');
   assert.deepEqual(nodes().sort(), [...three, 'fifth:6379'].sort());
+  const five = [...three, 'fourth:6379', 'fifth:6379'].join();
+  assert.deepEqual(
+    [variable('app.env', 'REDIS_HOSTS'), read('proxy.env').split('\n')[0]],
+    [five, `REDIS_HOSTS=${five}`],
+  );
   assert.deepEqual([variable('ops.env', 'OWN'), fs.statSync(`${out}/ops.env`).mode & 0o777], ['yes', 0o600]);
 });
 

@@ -2,9 +2,12 @@
  * Measures the cluster of `gramme init` beside a system that also has a write on two disks before it replies: a primary
  * with two replicas under `appendfsync always`, whose client sends `WAIT 1` behind each write. Both use TLS. The primary
  * still promises less, because nobody confirms its reads, and a failover may choose the replica that lacks a write.
+ * The second opponent is etcd, which promises more: all its keys are linearizable, as only those of a group are here.
  */
 import assert from 'node:assert/strict';
+import type { Etcd3 } from 'etcd3';
 import type { Redis } from 'ioredis';
+import { startEtcd } from './etcd.ts';
 import { CONNECTIONS, compare, KEYS, UNLOCK, VALUE, withFirstCluster } from './first-cluster.ts';
 import { peerName } from './servers.ts';
 import { machine, markdown, type Row, thousands } from './table.ts';
@@ -42,6 +45,15 @@ const withWait =
     return reply;
   };
 
+/** etcd's keys get no TTL, because each would take a further request for its lease. */
+const storeOfEtcd = (etcd: Etcd3): Store => ({
+  get: (key) => etcd.get(key).string(),
+  set: (key, value) => etcd.put(key).value(value).exec(),
+  lock: async (key) =>
+    (await etcd.if(key, 'Create', '==', 0).then(etcd.put(key).value('owner')).commit()).succeeded &&
+    etcd.if(key, 'Value', '==', 'owner').then(etcd.delete().key(key)).commit(),
+});
+
 const LOADS: [name: string, work: (store: Store, n: number) => Promise<unknown>][] = [
   ['`GET`', async (store, n) => assert.equal(await store.get(`key:${n}`), VALUE)],
   ['`GET` of 16 KB', async (store, n) => assert.equal(await store.get(`page:${n % PAGES}`), PAGE)],
@@ -50,11 +62,13 @@ const LOADS: [name: string, work: (store: Store, n: number) => Promise<unknown>]
 ];
 
 export function equalPromiseTable(rounds: number): Promise<string> {
-  return withFirstCluster(async (openOurs, openTheirs) => {
+  return withFirstCluster(async ([openOurs, openTheirs], scope) => {
+    const etcd = await startEtcd(scope);
     const [ours, theirs] = [Array.from({ length: CONNECTIONS }, openOurs), Array.from({ length: CROWD }, openTheirs)];
     const systems = [
       ours.map((client) => storeOf(client, (...words) => client.call(...words))),
       theirs.map((own, i) => storeOf(theirs[i % CONNECTIONS], withWait(own))),
+      Array.from({ length: CONNECTIONS }, etcd.open).map(storeOfEtcd),
     ];
     for (const stores of systems) {
       for (let n = 0; n < KEYS; n++) await stores[0].set(`key:${n}`, VALUE);
@@ -69,6 +83,10 @@ export function equalPromiseTable(rounds: number): Promise<string> {
           ...(await compare(systems, work, atOnce, rounds)),
         ]);
     const how = `${thousands(KEYS)} keys of ${VALUE.length} bytes; the middle of ${rounds} warm rounds`;
-    return markdown(rows, [`${machine()}; ${how}`], ['', 'Gramme', `${peerName()} with \`WAIT 1\``, 'ratio']);
+    return markdown(
+      rows,
+      [`${machine()}; ${how}`],
+      ['', 'Gramme', `${peerName()} with \`WAIT 1\``, 'ratio', etcd.name, 'ratio'],
+    );
   });
 }

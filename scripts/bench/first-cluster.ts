@@ -83,7 +83,7 @@ async function startOpponent(scope: Scope, folder: string): Promise<() => Redis>
     new Redis(port, HOST, { tls: { ca: readFileSync(file('ca.crt')), checkServerIdentity: () => undefined } });
 }
 
-/** Runs a load on Gramme's clients and on the opponent's in turns. Returns the cells of both rates and of their ratio. */
+/** Runs a load on the clients of each system in turns. Returns the cells of Gramme's rate, and of each opponent's rate and ratio. */
 export async function compare<Client>(
   systems: Client[][],
   work: Work<Client>,
@@ -93,12 +93,14 @@ export async function compare<Client>(
   const rates = systems.map((): number[] => []);
   for (let round = 0; round < 2 * rounds; round++)
     for (const [i, clients] of systems.entries()) rates[i].push(await turn(clients, work, atOnce));
-  const [ours, theirs, ratio] = middleRound(rates[0].slice(rounds), rates[1].slice(rounds), (rate) => rate);
-  return [`${thousands(ours)}/s`, `${thousands(theirs)}/s`, ratio.toFixed(2)];
+  const [ours, ...opponents] = rates.map((all) => all.slice(rounds));
+  const middles = opponents.map((theirs) => middleRound(ours, theirs, (rate) => rate));
+  const cells = middles.flatMap(([, theirs, ratio]) => [`${thousands(theirs)}/s`, ratio.toFixed(2)]);
+  return [`${thousands(middles[0][0])}/s`, ...cells];
 }
 
-/** Starts both systems, and passes on a function for each that opens a client. */
-export async function withFirstCluster<T>(use: (...openers: (() => Redis)[]) => Promise<T>): Promise<T> {
+/** Starts both systems, and passes on a function for each that opens a client, and their scope. */
+export async function withFirstCluster<T>(use: (openers: (() => Redis)[], scope: Scope) => Promise<T>): Promise<T> {
   const scope = new ManualScope();
   try {
     const cluster = await Rehearsal.init(scope, join(temporaryDirectory(scope), 'cluster'), 'locks=lock:');
@@ -108,14 +110,17 @@ export async function withFirstCluster<T>(use: (...openers: (() => Redis)[]) => 
       atEnd(scope, () => client.disconnect());
       return client;
     };
-    return await use(...openers.map((open) => () => closing(open())));
+    return await use(
+      openers.map((open) => () => closing(open())),
+      scope,
+    );
   } finally {
     await scope.end();
   }
 }
 
 export function firstClusterTable(rounds: number): Promise<string> {
-  return withFirstCluster(async (...openers) => {
+  return withFirstCluster(async (openers) => {
     const systems = openers.map((open) => Array.from({ length: CONNECTIONS }, open));
     for (const [client] of systems) await Promise.all(Array.from({ length: KEYS }, (_, user) => write(client, user)));
     const rows: Row[] = [];

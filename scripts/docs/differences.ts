@@ -18,7 +18,7 @@ export const DIFFERENCES: Topics = {
     'All other hashes and sets, including small sets of words, are ordered by a hash of the names. That order is the same on all nodes.',
     'A field of a hash is gone for every command as soon as its TTL ends. Redis shows such a field to `HEXPIRE`, `HDEL`, `HSET` and `HLEN` until it has removed it, and its `EXISTS` still finds a hash that has no other field.',
     '`RANDOMKEY` picks a key near a random place on the ring, so its choice is nearly uniform, but not exactly.',
-    '`DUMP` writes the oldest format that can hold the value, starting with that of Redis 7.0. Redis refuses the dump of a stream with [late entries](../MIGRATING.md#late-entries-of-streams).',
+    '`DUMP` writes the oldest format that can hold the value, starting with that of Redis 7.0. Redis refuses the dump of a stream with [late entries](COPYING.md#late-entries-of-streams).',
   ],
   Streams: [
     'An `XREADGROUP` that finds nothing new renews the `seen-time` of its consumer at most every 100 ms.',
@@ -36,7 +36,7 @@ export const DIFFERENCES: Topics = {
   Scripts: [
     '`SCRIPT KILL` ends a script that has written and published nothing, and is not inside `pcall` or a transaction. Any other script is ended automatically five seconds after `busy-reply-threshold`, and its writes are rolled back.',
     '`SCRIPT KILL` and `FUNCTION KILL` end the script that keeps their own node busy. If there is none, they end those of all other nodes of the site, because a script runs where its keys are.',
-    '`TIME` gives the time of the node that runs the script, [with one exception](../OVERVIEW.md#the-time-in-a-script).',
+    '`TIME` gives the time of the node that runs the script, [with one exception](RARE-CASES.md#the-time-in-a-script).',
     '`math.randomseed` and the settings of `cjson` affect only the script that calls them.',
     "A library's local variables are only a cache. Each node has its own, and loads the library anew after a run that is undone, and after a script that has used much memory. Keep counters and other state in keys.",
     "A transaction's keyspace events go to those who are subscribed when it has ended.",
@@ -117,7 +117,7 @@ export const CORNERS: Topics = {
     'For a script that runs on another node, only the keys that it names are tracked. They are invalidated with the reply, unless the script is called with `EVAL_RO`, `EVALSHA_RO` or `FCALL_RO`, or is an `EVAL` script with the flag `no-writes`.',
     '`REDIRECT` accepts only a client of the same node, and none at `sentinel-port`.',
     'When a node or link fails, or partitions move, the nodes that notice tell their clients to drop their whole cache. They do so at once (at the latest after 2 s of silence), a second later, and when the cluster is healthy again.',
-    'The clients of an isolated node keep cached values that they would also read from that node.',
+    'A node that is cut off does not hear of writes at other nodes, so its clients may keep old values in their caches until it is back.',
   ],
   'WAIT and WAITAOF': [
     '`WAIT` counts the replicas that have all earlier writes of the connection, minus one. It returns 2 if three nodes have them.',

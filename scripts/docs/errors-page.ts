@@ -224,14 +224,14 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       quotes: [errors.EXPELLED],
       advice: `The node was [unreachable for too long](../MEMBERS.md#a-node-that-was-away-too-long), or has started on
         [outdated files](../MEMBERS.md#a-node-on-outdated-files). A member that has taken
-        [a flush of a forgotten site](../SITES.md#a-flush-in-a-forgotten-site) gives this error too. Keep its directory for
+        [a flush of a forgotten site](RARE-CASES.md#a-flush-in-a-forgotten-site) gives this error too. Keep its directory for
         \`gramme recover\`, and start the node with an empty one.`,
     },
     {
       title: 'Two servers have one identity',
       quotes: [errors.DUPLICATE_NODE],
       advice:
-        'A data directory [was copied](../MEMBERS.md#two-servers-with-one-identity). Give this server an empty one.',
+        'A data directory [was copied](RARE-CASES.md#two-servers-with-one-identity). Give this server an empty one.',
     },
   ],
   'The disk has a problem': [
@@ -246,7 +246,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'A removal is too large for the disk',
       quotes: [errors.REMOVAL_TOO_LARGE],
       advice: `The journal names each removed item, and the disk is too full for that list. Remove
-        fewer items with each command ([Shrinking a key on a full disk](../TROUBLE.md#shrinking-a-key-on-a-full-disk)).`,
+        fewer items with each command ([Shrinking a key on a full disk](RARE-CASES.md#shrinking-a-key-on-a-full-disk)).`,
     },
     {
       title: 'Data is damaged',
@@ -404,6 +404,51 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       ],
       advice: `A [cursor](../SEARCH.md#cursors) keeps its rows in memory. Read each cursor to its end, or delete it with
         \`FT.CURSOR DEL\`.`,
+    },
+  ],
+  'Connect and the proxy': [
+    {
+      title: 'The outcome of a command could not be learned',
+      quotes: ['INDOUBT the connection to the node was lost before the reply; the command may have run'],
+      effect: UNKNOWN,
+      advice: `The command takes effect once or not at all, so repeat it only if that is harmless. \`connect\` gives this
+        error the code \`INDOUBT\` and the text \`Connection is closed.\` The failure of one node causes it only for
+        [a few kinds of commands](../CONSISTENCY.md#exactly-once). If every failover causes it, check that the cluster has
+        three nodes, that the user has the ACL category \`@connection\`, and that sessions are not turned off.`,
+    },
+    {
+      title: 'A command was given up',
+      quotes: [
+        'ABORTED the connection was lost before the reply, and the command was not sent again; it has changed nothing',
+        'ABORTED the connection was closed while the command waited for a node; it has changed nothing',
+        'ABORTED the connection was lost during the transaction, which has changed nothing',
+      ],
+      advice: `Send the command, or the whole transaction, again. A read is not repeated for you if a later write of its
+        connection may have run, because the read could then show that write.`,
+    },
+    {
+      title: 'WAIT has lost its node',
+      quotes: ['ABORTED earlier writes have used a connection that was lost or moved, so they cannot be confirmed'],
+      effect: 'The earlier writes are kept.',
+      advice: `The new node can't count their copies. They have the copies that your
+        [profile](../CONSISTENCY.md#three-profiles) promises, so repeat them only if you need more and that is harmless.`,
+    },
+    {
+      title: 'Tracking has lost its receiver',
+      quotes: [
+        'ABORTED tracking has ended, because its REDIRECT names no connection of this process; turn it on again',
+      ],
+      advice: `Drop the cached values, and give \`REDIRECT\` a connection that
+        [moves together with this one](../CLIENTS.md#client-side-caching).`,
+    },
+    {
+      title: 'The proxy refuses a client',
+      quotes: [
+        'DENIED The proxy serves a client on another machine only after a login, and the default user of the nodes has no password',
+        'ERR max number of clients reached',
+      ],
+      advice: `After \`DENIED\`, log in as a user with a password, or run the proxy on the program's machine. Otherwise
+        raise the proxy's \`--max-clients\`, or the limit that [its log](../PROXY.md#when-something-is-wrong) names.`,
     },
   ],
 };

@@ -256,7 +256,7 @@ const keys = () => [
       string.`,
   ]),
   paragraph(`A full disk also limits how many items
-    [one command may remove](../TROUBLE.md#shrinking-a-key-on-a-full-disk).`),
+    [one command may remove](RARE-CASES.md#shrinking-a-key-on-a-full-disk).`),
 ];
 
 const scripts = () => [
@@ -490,7 +490,7 @@ const tools = () => [
     `Commands that copy or compare data, except \`import --follow\`, exit with 1 if a server owes a reply and is
       silent for ${time(toolConnection.SILENT_MS)}. Those that manage a cluster do so if a node ignores a ping for
       ${time(toolConnection.FROZEN_MS)}.`,
-    'A restore or import replaces a key atomically only up to [a certain size](../BACKUP.md#large-keys).',
+    'A restore or import replaces a key atomically only up to [a certain size](COPYING.md#large-keys).',
   ]),
 ];
 

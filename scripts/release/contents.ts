@@ -11,6 +11,7 @@ const NEEDED = [
   'bin/package.json',
   'conf/gramme.conf',
   'conf/gramme.service',
+  'conf/helm/Chart.yaml',
   'conf/install.sh',
   'dist/client.cjs',
   'dist/client.js',

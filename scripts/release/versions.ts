@@ -8,13 +8,15 @@ export const PLACES: Record<string, RegExp> = {
   'package.json': /^ {2}"version": "/,
   'package-lock.json': /"name": "gramme",\s+"version": "/,
   'src/base/version.ts': /\bVERSION = '/,
+  'conf/helm/Chart.yaml': /^(?:version|appVersion): /,
   'conf/kubernetes-proxy.yaml': AFTER_THE_NAME,
   'conf/kubernetes.yaml': AFTER_THE_NAME,
   'README.md': AFTER_THE_NAME,
-  'docs/CLUSTER.md': AFTER_THE_NAME,
   'docs/DEPLOYING.md': AFTER_THE_NAME,
   'docs/EMBEDDING.md': AFTER_THE_NAME,
+  'docs/FROM-SENTINEL.md': AFTER_THE_NAME,
   'docs/INSTALLING.md': AFTER_THE_NAME,
+  'docs/PROXY.md': AFTER_THE_NAME,
   'docs/UPGRADING.md': AFTER_THE_NAME,
 };
 

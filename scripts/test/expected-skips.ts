@@ -26,7 +26,13 @@ const WITHOUT_MICROMAMBA = [
   `needs redis-server ${REDIS_VERSION.split('.', 2).join('.')}, on the PATH or in OTHER_SERVERS`,
   'needs docker-compose',
   'needs kube-apiserver',
+  'needs helm',
+  'needs actionlint',
+  'needs the Python package huey',
 ];
+
+/** Neither Debian nor conda-forge has this package. */
+const UNPACKAGED = ['needs the Python package dramatiq'];
 
 /** The test of the rolling upgrade builds the last release from its commit, which a shallow clone lacks. */
 const WITHOUT_HISTORY = ['needs git, and a clone with the history of the last release'];
@@ -40,6 +46,7 @@ export function thisMachine(): Machine {
 export function expectedSkips({ hasMicromamba, isShallowClone }: Machine): string[] {
   return [
     ...WITHOUT_PRIVILEGES,
+    ...UNPACKAGED,
     ...(hasMicromamba ? [] : WITHOUT_MICROMAMBA),
     ...(isShallowClone ? WITHOUT_HISTORY : []),
   ];

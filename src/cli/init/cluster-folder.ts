@@ -18,7 +18,8 @@ import { MODES, type NewFile } from './new-files.ts';
 import { GROWN_FILE, type Secrets } from './node-config.ts';
 import { PROXY_ENV, PROXY_UNIT, proxyEnv } from './proxy-files.ts';
 
-const TOP_FILES = ['ca.crt', 'ca.key', 'ops.env', 'app.env', 'client.mjs', PROXY_ENV, PROXY_UNIT];
+const ENV_FILES = ['ops.env', 'app.env', PROXY_ENV];
+const TOP_FILES = ['ca.crt', 'ca.key', ...ENV_FILES, 'client.mjs', PROXY_UNIT];
 
 /** The configuration of an existing node. */
 export interface Model {
@@ -102,12 +103,14 @@ export class ClusterFolder {
     return fs.existsSync(file.path) ? [] : [file];
   }
 
-  /** Returns `ops.env` with further nodes, unless the operator keeps that file elsewhere. */
-  extendedLogin(added: readonly string[]): NewFile[] {
-    if (!fs.existsSync(this.pathOf('ops.env'))) return [];
-    const file = fs.realpathSync(this.pathOf('ops.env'));
-    const content = Buffer.from(withNodes(fs.readFileSync(file, 'latin1'), added), 'latin1');
-    return [{ path: file, content, mode: fs.statSync(file).mode & 0o777, replaces: true }];
+  /** Returns the `.env` files with further nodes, except those that the operator keeps elsewhere. */
+  extendedLogins(added: readonly string[]): NewFile[] {
+    const present = ENV_FILES.map((name) => this.pathOf(name)).filter((file) => fs.existsSync(file));
+    return present.map((link) => {
+      const file = fs.realpathSync(link);
+      const content = Buffer.from(withNodes(fs.readFileSync(file, 'latin1'), added), 'latin1');
+      return { path: file, content, mode: fs.statSync(file).mode & 0o777, replaces: true };
+    });
   }
 
   /** Throws if the authority is missing, or can't issue certificates. */

@@ -125,7 +125,7 @@ async function add(folder: ClusterFolder, hosts: readonly Host[], options: InitO
     Buffer.from(configLike(model.text, host, isLocal ? folder.pathOf(host.folder) : null, growth), 'latin1'),
   );
   const addressOf = ({ name }: Host) => formatAddress(name, model.config.num('tls-port') || PORTS.client);
-  writeAll([...grownFiles, ...files, ...folder.extendedLogin(hosts.map(addressOf))]);
+  writeAll([...grownFiles, ...files, ...folder.extendedLogins(hosts.map(addressOf))]);
   const written = { out: folder.given, hosts, isLocal, expiry, authorityExpiry: expiryOf(authority.certificate) };
   return afterAdding(written, model, earlier.length + hosts.length, grown, lacking);
 }

@@ -23,13 +23,13 @@ export function opsEnv(hosts: readonly Host[], password: string, authority: stri
   return exports({ GRAMME_URL: urlOf('ops', password, hosts[0]), GRAMME_NODES: nodes, GRAMME_CACERT: authority });
 }
 
-const NODES_LINE = /^export GRAMME_NODES=(['"]?)([^'"\r\n]*)\1[ \t]*(?=\r?$)/m;
+const NODES_LINE = /^((export )?(?:GRAMME_NODES|REDIS_HOSTS)=)(['"]?)([^'"\r\n]*)\3[ \t]*(?=\r?$)/m;
 
-/** Returns the text of `ops.env` with further nodes in its list, if it has one. The operator's other edits stay. */
+/** Returns the text of an `.env` file with further nodes in its list, if it has one. The operator's other edits stay. */
 export function withNodes(text: string, added: readonly string[]): string {
-  return text.replace(NODES_LINE, (_line, _quote, listed: string) => {
-    const nodes = new Set([...listed.split(/[\s,]+/), ...added].filter((address) => address !== ''));
-    return `export GRAMME_NODES=${shellWord([...nodes].join())}`;
+  return text.replace(NODES_LINE, (_line, assignment: string, isForShell, _quote, listed: string) => {
+    const nodes = [...new Set([...listed.split(/[\s,]+/), ...added].filter((address) => address !== ''))].join();
+    return assignment + (isForShell ? shellWord(nodes) : nodes);
   });
 }
 

@@ -32,8 +32,8 @@ const NO_METRICS_BIND =
 const twoNodes = (isDurable: boolean) =>
   `With two nodes, one failure stops ${isDurable ? 'reads and writes' : 'key groups'}. Three nodes survive one failure.`;
 
-/** With a stricter umask, npm would install a package that only root can read. */
-const INSTALL_PACKAGE = `sudo sh -c 'umask 022 && npm install --global ./gramme-${VERSION}.tgz'`;
+/** With a stricter umask, npm would install a package that only root can read. Without scripts it compiles nothing. */
+const INSTALL_PACKAGE = `sudo sh -c 'umask 022 && npm install --global --ignore-scripts ./gramme-${VERSION}.tgz'`;
 
 const commands = (lines: readonly string[]) => lines.map((line) => `    ${line}`).join('\n');
 const dayOf = (date: Date) => date.toISOString().slice(0, 'YYYY-MM-DD'.length);
@@ -154,8 +154,8 @@ If a new node replaces a dead one, follow docs/MEMBERS.md#replace-a-dead-node be
       ...(lacking.length > 0 ? [minimumsStep(written, lacking, grown)] : []),
       ...startSteps(written),
       ...(grown === null || written.isLocal ? [] : [again(grown)]),
-      `A new node joins by itself, and fetches its share of the keys. Then add it to REDIS_HOSTS in app.env and
-proxy.env, and to Prometheus.
+      `A new node joins by itself, and fetches its share of the keys. Then add it to Prometheus. The .env files
+name it already, so give app.env and proxy.env to your programs and proxies before their next start.
 ${commands([statusCommand(written)])}`,
       expiryNote(written),
     ],

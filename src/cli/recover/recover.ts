@@ -254,7 +254,7 @@ export async function recover(directory: string, options: RecoverOptions): Promi
       for (const line of salvage.damage) printProgress(`damage: ${line}`);
       if (salvage.inDoubt.size > 0)
         printProgress(
-          `${salvage.inDoubt.size} keys are in doubt: their latest writes were read from the log of a group, and may not have been acknowledged (docs/TROUBLE.md#writes-to-groups)`,
+          `${salvage.inDoubt.size} keys are in doubt: their latest writes were read from the log of a group, and may not have been acknowledged (docs/reference/COPYING.md#writes-to-groups)`,
         );
       return run.printTotals() && salvage.damage.length === 0 ? 0 : 1;
     } finally {

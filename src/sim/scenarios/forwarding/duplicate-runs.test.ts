@@ -115,7 +115,7 @@ longTest('a node that is cut off with a forwarded write of its own reports the d
   const s = new Scene({ seed: 1, nodes: 3, partitions: 1, appendfsync: 'always', settings });
   return s.play(async () => {
     const [coordinator, asked, third] = s.cluster.homes('q');
-    await s.cluster.client().call(asked.address, ['SET', 'q', '0']);
+    await s.cluster.client().call(asked.address, ['SET', 'q', '0'], 8000);
     // The asked node gets the write as a replica, and the coordinator's reply never follows.
     s.cluster.network.clog(third.host, coordinator.host);
     const { stats } = asked.server!.keys;

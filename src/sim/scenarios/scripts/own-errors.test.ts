@@ -272,8 +272,9 @@ const OTHER_ENTRIES: Record<string, string> = {
   'Another site owns the key': 'A test of its own follows.',
 };
 
-test('every entry of ERRORS.md is tried, or has a reason', () => {
-  const titles = Object.values(ERROR_TOPICS).flatMap((entries) => entries.map(({ title }) => title));
+test("every entry of ERRORS.md about a node's errors is tried, or has a reason", () => {
+  const { 'Connect and the proxy': _ofClients, ...ofNodes } = ERROR_TOPICS;
+  const titles = Object.values(ofNodes).flatMap((entries) => entries.map(({ title }) => title));
   const covered = [...new Set(CASES.map(({ entry }) => entry)), ...Object.keys(OTHER_ENTRIES)];
   assert.deepEqual(covered.sort(), titles.sort());
   assert.ok(isOwnError(TOO_MANY_EDITS));
