@@ -10,7 +10,8 @@ interface NodeStatus {
 
 /** Asking a node costs far less than starting the tool, so the waiting is done here. */
 async function assertCalm({ address, spec }: Container, size: number): Promise<void> {
-  const endpoint = { host: address, port: CLIENT_PORT, password: spec.env['GRAMME_PASSWORD'] };
+  const tls = 'GRAMME_CACERT' in spec.env ? { rejectUnauthorized: false } : undefined;
+  const endpoint = { host: address, port: CLIENT_PORT, password: spec.env['GRAMME_PASSWORD'], tls };
   const info = await withClient(endpoint, (client) => client.info('dynamo', 'cluster'));
   for (const line of [`peers_alive:${size - 1}`, 'partitions_moving:0', 'partitions_to_fetch:0', 'hints_held:0'])
     assert.ok(info.includes(`\n${line}\r`), `${spec.hostname} does not say ${line}\n${info}`);

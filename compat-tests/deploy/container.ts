@@ -71,6 +71,7 @@ function entry(image: Image, spec: ContainerSpec, address: string): string {
     // /proc is still the test's, so this is the number by which the test knows the process
     'read -r pid rest < /proc/self/stat; echo $pid >&3; exec 3>&-',
     `echo ${spec.hostname} > /proc/sys/kernel/hostname`,
+    ...mounts.map(([at]) => `mkdir -p ${image.root}${at}`),
     `mount --rbind ${image.root} ${image.root}`,
     ...(spec.isReadOnly ? [`mount -o remount,bind,ro ${image.root}`] : []),
     `mount -t proc proc ${image.root}/proc`,

@@ -9,7 +9,7 @@ import * as tls from 'node:tls';
 import { Queue, QueueEvents, Worker } from 'bullmq';
 import { Redis } from 'ioredis';
 import { connect } from '../../src/client.ts';
-import { longTest, releaseTest } from '../../src/sim/effort.ts';
+import { laterTest, longTest, releaseTest, tiers } from '../../src/sim/effort.ts';
 import { FOLDER, interpreter, needing, pythonWith } from '../clients/programs/interpreters.ts';
 import { Child } from '../harness/child.ts';
 import { atEnd, type Scope } from '../harness/scope.ts';
@@ -229,7 +229,7 @@ longTest(
   },
 );
 
-longTest('a rehearsal grows from one node to three, by the commands that the tool prints', { skip }, async (t) => {
+releaseTest('a rehearsal grows from one node to three, by the commands that the tool prints', { skip }, async (t) => {
   const operator = new Operator(t);
   const hosts = ['127.0.0.11', '127.0.0.12', '::1'];
   const start = (printed: string) => {
@@ -246,7 +246,7 @@ longTest('a rehearsal grows from one node to three, by the commands that the too
   assert.equal(await redis.get('gramme:greeting'), 'hello');
 });
 
-longTest(
+releaseTest(
   'the console edits a key of the cluster, as the operator and over TLS',
   { skip: skip || noBrowser },
   async (t) => {
@@ -277,8 +277,8 @@ longTest(
   },
 );
 
-for (const lacksMinimums of [false, true])
-  longTest(
+for (const lacksMinimums of tiers([], [false], [true]))
+  laterTest(
     `a durable server${lacksMinimums ? ' without minimums' : ''} grows under load, and then serves no key alone`,
     { skip },
     async (t) => {

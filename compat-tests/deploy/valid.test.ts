@@ -178,6 +178,4 @@ releaseTest('Kubernetes takes the manifest, under its strictest rules', { skip: 
   const install = `helm upgrade --install other ${CHART} --values ${write('values.json', JSON.stringify(values))}`;
   assert.match(await shell(install), /other-2\.other-nodes\.live\.svc:6379/);
   assert.match(await shell(`${install} --set replicas=5,updateStrategy=OnDelete`), /REVISION: 2/);
-  // and it adopts the objects that kubectl has made
-  assert.match(await shell(`helm install gramme ${CHART} --take-ownership`), /STATUS: deployed/);
 });

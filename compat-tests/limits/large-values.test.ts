@@ -15,8 +15,8 @@ import { STORAGE } from './large-values/storage.ts';
 import { TOOL } from './large-values/tool.ts';
 
 const ROWS = [...REPLICATION, ...TOOL, ...STORAGE, ...REPLIES];
-/** The long tests have the first row of each file, and the release tier has the others. */
-const LONG = [REPLICATION[0], TOOL[0], STORAGE[0], REPLIES[0]];
+/** The long tests have the first rows of two files, and the release tier has the others. */
+const LONG = [REPLICATION[0], REPLIES[0]];
 const OTHERS = ROWS.filter((row) => !LONG.includes(row));
 
 for (const { name, program, run } of tiers([], LONG, OTHERS)) {

@@ -212,11 +212,11 @@ async function move(t: Scope, python: string, php: string): Promise<void> {
 async function rehearsal(t: Scope, python: string, php: string): Promise<void> {
   const reader = new Reader(t);
   await reader.run(rehearse);
-  atEnd(t, () => reader.run('kill -9 $(cat *.pid)'));
+  atEnd(t, () => reader.run('kill -9 $(cat gramme-cluster/pid gramme-cluster/*/pid)'));
   await reader.waitUntilWell();
   const programs = await reader.startPrograms(python, php, [], 0);
   const restart = /^ +(bin\/gramme-server.*)/m.exec(rehearse)![1];
-  await reader.run(`host=127.0.0.11; kill -9 $(cat $host.pid); sleep 1; ${restart}`);
+  await reader.run(`host=127.0.0.11; kill -9 $(cat gramme-cluster/$host/pid); sleep 1; ${restart}`);
   await programs.goOn();
   await reader.waitUntilWell();
   await programs.stop();

@@ -35,7 +35,7 @@ type Use = (setup: Setup) => Promise<void>;
 const inPython =
   (name: string, use: (python: string, setup: Setup) => Promise<void>): Use =>
   (setup) =>
-    needing(`the Python package ${name}`, pythonWith(name), (python) => use(python, setup))(setup.t);
+    needing(`the Python package ${name}`, pythonWith(name, 'redis'), (python) => use(python, setup))(setup.t);
 
 const LIBRARIES: Record<string, Use> = {
   async BullMQ({ t, redis: connection }) {

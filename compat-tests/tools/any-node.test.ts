@@ -22,6 +22,7 @@ function logIn(urlPort: number, listedPorts: readonly number[]): void {
 test('with the first node down, only the commands on the cluster move', async (t) => {
   const directives = { ...onDisk(), 'cluster-port': await freePort() };
   const [dead, node, folder] = [await freePort(), await startNode(t, { directives }), temporaryDirectory(t)];
+  const other = await startNode(t);
   logIn(dead, [node.port, dead]);
   const moved = new RegExp(`^gramme: ${at(node.port)} has answered in place of ${at(dead)} \\(.*ECONNREFUSED`);
   for (const args of [
@@ -35,6 +36,9 @@ test('with the first node down, only the commands on the cluster move', async (t
     ['backup', join(folder, 'all')],
     ['export', join(folder, 'dump.rdb')],
     ['import', join(folder, 'dump.rdb')],
+    ['import', `redis://${at(dead)}`, '--scan', '--url', other.url],
+    ['compare', `redis://${at(dead)}`, other.url],
+    ['compare', other.url, `redis://${at(dead)}`],
   ]) {
     const { code, out, err } = await runHere(...args);
     assert.equal(code, 0, `${args[0]}: ${err}`);

@@ -5,7 +5,7 @@ import { describe } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { hash52 } from '../../src/base/hash.ts';
 import { PROGRAM_WRITES } from '../../src/connection/subscriptions.ts';
-import { longTest } from '../../src/sim/effort.ts';
+import { laterTest, longTest, tiers } from '../../src/sim/effort.ts';
 import type { Child } from '../harness/child.ts';
 import type { TestNode } from '../harness/node.ts';
 import { noRedis, noReference, startReference } from '../harness/releases.ts';
@@ -82,8 +82,9 @@ async function watchReports(target: TestNode, other: TestNode): Promise<(keys: s
 }
 
 describe('delayed changes of an import as a replica', { concurrency: 3, skip: noRedis }, () => {
-  for (const [name, startTarget] of Object.entries(TARGETS)) {
-    longTest(`${name}: a delayed change that could overwrite a newer write is left out`, async (t) => {
+  const targets = Object.entries(TARGETS);
+  for (const [name, startTarget] of tiers([], targets.slice(0, 2), targets.slice(2))) {
+    laterTest(`${name}: a delayed change that could overwrite a newer write is left out`, async (t) => {
       const [source, nodes] = await Promise.all([startRedis(t, { directives: PROMPT }), startTarget(t)]);
       const [target, other] = [nodes[0], nodes.at(-1)!];
       const keys = Object.keys(OVERWRITES);
@@ -114,7 +115,7 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
       assert.equal(code, 1);
     });
 
-    longTest(`${name}: a busy key, an expired key and a flush are checked too`, { skip: noReference }, async (t) => {
+    laterTest(`${name}: a busy key, an expired key and a flush are checked too`, { skip: noReference }, async (t) => {
       const [source, nodes] = await Promise.all([startReference(t, { directives: PROMPT }), startTarget(t)]);
       const [target, other] = [nodes[0], nodes.at(-1)!];
       const tool = follow(t, source, target);
@@ -150,7 +151,7 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
       assert.deepEqual(named, ['all keys', 'busy', 'fields', 'lapsed', 'list'], output);
     });
 
-    longTest(
+    laterTest(
       `${name}: expiries and the tool's own writes hold no delayed change back`,
       { skip: noReference },
       async (t) => {

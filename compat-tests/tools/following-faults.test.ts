@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { effort, longTest, SEED } from '../../src/sim/effort.ts';
+import { effort, longTest, releaseTest, SEED } from '../../src/sim/effort.ts';
 import type { ProcessNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
 import { ALL_RELEASES } from '../harness/releases.ts';
@@ -111,7 +111,7 @@ for (const { name, program, version, skip } of effort(0, 1) ? ALL_RELEASES : [AL
   });
 }
 
-longTest('from one Gramme to another, with documents, filters and indexes', async (t) => {
+releaseTest('from one Gramme to another, with documents, filters and indexes', async (t) => {
   const [source, target] = await Promise.all([gramme(t), gramme(t)]);
   const faults = [cutClients(source), restart(source)].map((cause): Fault => [cause, 0]);
   await play(t, { source, target, options: [], lines: [...RARER, ...MODULES], faults });

@@ -7,9 +7,9 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../services/stats/top-limits.ts';
 import { type BenchOptions, bench } from './bench.ts';
+import { atAnyNode } from './client/any-node.ts';
 import { unlessSilent } from './client/connection.ts';
 import { accessOptions, nodeCommand, serverCommand, type Target, tlsOptions, URL_FORM } from './client/node-options.ts';
-import { atAnyNode } from './cluster/any-node.ts';
 import { explain } from './cluster/explain.ts';
 import { addGroupCommands } from './cluster/group-change.ts';
 import { mayStop } from './cluster/may-stop.ts';

@@ -19,8 +19,13 @@ export function interpreter(name: string, ...args: string[]): () => string | und
   return () => (found ??= [[name, `/usr/bin/${name}`].find(works) ?? []].flat())[0];
 }
 
-export const pythonWith = (module: string) =>
-  interpreter('python3', '-c', `import importlib.util as u; exit(u.find_spec("${module}") is None)`);
+export const pythonWith = (...modules: string[]) =>
+  interpreter(
+    'python3',
+    '-c',
+    'import importlib.util as u, sys; exit(None in map(u.find_spec, sys.argv[1:]))',
+    ...modules,
+  );
 
 /** Returns the body of a test, which is skipped if `find` finds no interpreter. */
 export function needing(

@@ -11,5 +11,7 @@ test('a URL gives only the fields that it has', () => {
 
 test('the error of a broken URL does not show its password', () => {
   assert.throws(() => targetIn('rediss://app:se/same@[cache'), /^Error: rediss:\/\/\[cache is no address/);
+  for (const sign of '/?#')
+    assert.throws(() => targetIn(`redis://:p@ss${sign}w@cache`), /^Error: redis:\/\/cache is no address/);
   assert.throws(() => targetIn('app:sesame@cache'), /^Error: cache is no address/);
 });

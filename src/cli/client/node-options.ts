@@ -38,6 +38,8 @@ export function addressIn(text: string): Address | null {
   if (!/^rediss?:\/\//.test(text)) return null;
   try {
     const url = new URL(text);
+    // A password with `/`, `?` or `#` that is not encoded would put a part of itself in place of the host.
+    if ((url.pathname + url.search + url.hash).includes('@')) throw noAddress(text);
     return {
       host: url.hostname.replace(/^\[|\]$/g, ''),
       port: Number(url.port) || 6379,
@@ -62,7 +64,9 @@ export function refuseDatabaseIn(url = ''): void {
 
 /** Returns the error for a malformed URL. The message leaves out the password, since it may end up in a log. */
 export function noAddress(text: string): Error {
-  return new UsageError(`${text.replace(/^(\w+:\/\/)?.*@/, '$1')} is no address: ${URL_FORM}`);
+  return new UsageError(
+    `${text.replace(/^(\w+:\/\/)?.*@/, '$1')} is no address: ${URL_FORM}. Percent-encode signs in a password`,
+  );
 }
 
 /**

@@ -5,9 +5,9 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
+import { atAnyNode } from '../client/any-node.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { listOf, nodeCommand, pairs, printLine, sayJson, size, withNode } from '../client/node-options.ts';
-import { atAnyNode } from './any-node.ts';
 import { prefixWord } from './group-advice.ts';
 import type { GroupChange } from './status-model.ts';
 import type { WaitOptions } from './wait-options.ts';

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
-import { ping, whyNotReady } from './ping.ts';
+import { whyNotReady } from '../client/node-fitness.ts';
+import { ping } from './ping.ts';
 
 test('a server is ready only if it says so', () => {
   assert.equal(whyNotReady({ loading: '0', ready: '1' }), null);

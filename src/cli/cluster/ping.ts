@@ -3,6 +3,7 @@
  */
 import type { Command } from 'commander';
 import { ToolConnection } from '../client/connection.ts';
+import { whyNotReady } from '../client/node-fitness.ts';
 import {
   CONNECT_MS,
   infoFields,
@@ -27,11 +28,6 @@ async function checkAlive(target: Target): Promise<void> {
   } finally {
     node.close();
   }
-}
-
-/** Returns why a server is not ready according to its `INFO persistence`, or null if it is ready. */
-export function whyNotReady(info: Record<string, string>): string | null {
-  return info['ready'] === '1' ? null : info['not_ready'] || 'it gives no reason';
 }
 
 async function checkReady(target: Target): Promise<void> {

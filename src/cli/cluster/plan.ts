@@ -5,6 +5,7 @@ import { SingleBar } from 'cli-progress';
 import { pushAll } from '../../base/lists.ts';
 import { shortId } from '../../status/health.ts';
 import type { ToolConnection } from '../client/connection.ts';
+import { hasMajority, NO_MAJORITY } from '../client/node-fitness.ts';
 import {
   type Fields,
   infoFields,
@@ -17,7 +18,6 @@ import {
   type Target,
   withNode,
 } from '../client/node-options.ts';
-import { hasMajority, NO_MAJORITY } from './majority.ts';
 import { clusterStatus } from './status.ts';
 import type { WaitOptions } from './wait-options.ts';
 

@@ -7,7 +7,7 @@
  * outlast it, but a restarted node gets no new ones.
  */
 import { pushAll } from '../../base/lists.ts';
-import { whyNotReady } from './ping.ts';
+import { whyNotReady } from '../client/node-fitness.ts';
 import { RENEW_ADVICE } from './security.ts';
 import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
 

@@ -4,8 +4,10 @@
  * An import may be following meanwhile, so the target may lag. Whatever differs is therefore read again after each of a
  * few pauses, and is reported only if it has differed every time.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises';
 import { textOf } from '../../config/file-text.ts';
+import { readableAt } from '../client/any-node.ts';
 import { addressIn, noAddress, print, printLine, sayJson } from '../client/node-options.ts';
 import { showProgress } from '../client/progress.ts';
 import { titleOf } from '../copy/index-writer.ts';
@@ -205,7 +207,7 @@ export async function compare(from: string, to: string, options: CompareOptions)
   const sides = [new Side(), new Side()];
   let endProgress = () => {};
   try {
-    for (const [i, side] of sides.entries()) await side.connect(addresses[i]);
+    for (const [i, side] of sides.entries()) await side.connect(await readableAt(addresses[i]));
     const match = options.match === undefined ? undefined : Buffer.from(options.match).latin1Slice();
     const comparison = new Comparison(sides, { ...options, match });
     endProgress = showProgress(() => `${comparison.keys} keys, ${comparison.differences} differences so far`);

@@ -7,8 +7,8 @@
  */
 import { byAddress } from '../../status/ring-svg.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
+import { NO_MAJORITY } from '../client/node-fitness.ts';
 import { listOf, pairs } from '../client/node-options.ts';
-import { NO_MAJORITY } from '../cluster/majority.ts';
 import { lacksMajority } from '../cluster/plan.ts';
 import { Refused } from './http.ts';
 import { ask } from './nodes.ts';

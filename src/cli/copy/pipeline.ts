@@ -73,7 +73,8 @@ export class Pipeline {
 
   private expectThere(): void {
     if (this.node.failure === null) return;
-    const why = 'if it still runs, its log says why (client-query-buffer-limit, maxmemory-clients, proto-max-bulk-len)';
+    const why =
+      'the target has stopped or failed over, or its log names a limit (client-query-buffer-limit, maxmemory-clients, proto-max-bulk-len)';
     throw this.limits === NO_LIMITS ? this.node.failure : new Error(`${this.node.failure.message}; ${why}`);
   }
 

@@ -56,6 +56,11 @@ export class Followers {
     return this.abort.signal;
   }
 
+  /** True if the tool has withdrawn its message that the copy is up to date. */
+  get hasFallenBehind(): boolean {
+    return this.hasBeenUpToDate && !this.isUpToDate;
+  }
+
   /** Follows all sources with `follow`, which resolves when its source is complete. Rejects unless all of them are. */
   async run<T>(follow: (source: Source) => Promise<T>): Promise<T[]> {
     const onSignal = () => this.onSignal();

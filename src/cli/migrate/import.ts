@@ -8,6 +8,7 @@
  * masters of a Redis Cluster are copied together.
  */
 import * as fs from 'node:fs';
+import { readableAt } from '../client/any-node.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import type { TlsChoices } from '../client/dial-tls.ts';
 import {
@@ -43,7 +44,7 @@ import { TrackingMirror } from './tracking-mirror.ts';
 
 /** What an operator must provide at the target before programs move there. */
 const LEFT_BEHIND =
-  'ACL users and cached scripts stay behind: create the users here, and load the scripts that programs run only by EVALSHA';
+  'ACL users and cached scripts stay behind: the target needs each user that a program logs in as, and each script that a program runs only by EVALSHA';
 
 export interface ImportOptions extends Target, SourceTlsOptions {
   follow?: boolean;
@@ -84,7 +85,10 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
   const takers =
     address === null
       ? [await importFromFile(from, options)]
-      : await importFromServers({ ...address, tls: sourceTls(options), named: address.host }, options);
+      : await importFromServers(
+          await readableAt({ ...address, tls: sourceTls(options), named: address.host }),
+          options,
+        );
   const told: Record<string, number> = {};
   for (const targetWriter of takers)
     for (const [what, n] of Object.entries(targetWriter.summary())) told[what] = (told[what] ?? 0) + n;
@@ -97,7 +101,7 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
   if (options.follow)
     printProgress(
       told['failed'] === 0
-        ? `complete: all that the source had when you pressed ^C has been copied${except}. Of two writes to one key at both servers, the older may have won`
+        ? `complete: all that the source had when you pressed ^C has been copied${except}. If programs have written to one key at both servers, the older may have won`
         : `incomplete: ${told['failed']} keys or changes have failed`,
     );
   return told['failed'] === 0 ? 0 : 1;
@@ -120,6 +124,7 @@ async function open(options: Target) {
 async function withTargetWriter(
   options: ImportOptions,
   give: (targetWriter: TargetWriter) => Promise<void>,
+  followers: Followers | null = null,
 ): Promise<TargetWriter> {
   const node = await open(options);
   try {
@@ -129,7 +134,7 @@ async function withTargetWriter(
     targetWriter.omissions.allowed = options.allowMissing ?? [];
     targetWriter.pipeline.limits = await limitsOf(node);
     const evictions = await watchEvictions(node, options);
-    const end = showProgress(() => progressOf(targetWriter));
+    const end = showProgress(() => progressOf(targetWriter) + (followers?.hasFallenBehind ? ', behind' : ''));
     await give(targetWriter).finally(end);
     await targetWriter.pipeline.idle();
     const evicted = await evictions();
@@ -162,16 +167,20 @@ async function importFromServers(address: Address, options: ImportOptions): Prom
   const followers = options.follow ? new Followers(sources) : null;
   const wasEmpty = !options.follow && (await isEmpty(options));
   const take = (source: Source) =>
-    withTargetWriter(options, async (targetWriter) => {
-      if (source !== sources[0]) targetWriter.indexes = null;
-      if (followers !== null) await follow(source, targetWriter, followers, options);
-      else if (options.scan || !(await beReplica(source, targetWriter, null))) {
-        await targetWriter.pipeline.idle();
-        // The keys of a snapshot that has broken off are read a second time, and are then found at the target.
-        targetWriter.keeps ||= wasEmpty && targetWriter.keys > 0;
-        await copyKeys(source, targetWriter);
-      }
-    });
+    withTargetWriter(
+      options,
+      async (targetWriter) => {
+        if (source !== sources[0]) targetWriter.indexes = null;
+        if (followers !== null) await follow(source, targetWriter, followers, options);
+        else if (options.scan || !(await beReplica(source, targetWriter, null))) {
+          await targetWriter.pipeline.idle();
+          // The keys of a snapshot that has broken off are read a second time, and are then found at the target.
+          targetWriter.keeps ||= wasEmpty && targetWriter.keys > 0;
+          await copyKeys(source, targetWriter);
+        }
+      },
+      followers,
+    );
   const writers = await (followers?.run(take) ?? Promise.all(sources.map(take)));
   if (sources[0].slots !== null && !areSame(sources, await sourcesAt(address)))
     writers[0].reportFailure('the source', 'its slots have moved or failed over meanwhile, so keys may be missing');

@@ -12,7 +12,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isTemporary, type ToolConnection } from '../client/connection.ts';
-import { type Address, infoFields } from '../client/node-options.ts';
+import { type Address, infoFields, printProgress } from '../client/node-options.ts';
 import { readIndexes } from '../copy/index-reader.ts';
 import { KeyReader, login } from '../copy/key-reader.ts';
 import { copyLibraries, type Libraries, readLibraries } from '../copy/libraries.ts';
@@ -123,6 +123,7 @@ export class TrackingMirror {
       const link = { address, server, listener, reader: new KeyReader(server) };
       await this.listen(link);
       this.followers.onReached(this.source);
+      if (this.keys !== null && this.nodes?.isCluster) printProgress(`going on at ${address.host}:${address.port}`);
       while (!(await this.roundUnlessBusy(link))) await sleep(ROUND_MS, null, { signal: this.followers.signal });
       return null;
     } catch (error) {
@@ -135,7 +136,8 @@ export class TrackingMirror {
   }
 
   private async listen({ server, listener }: Link): Promise<void> {
-    const why = this.nodes === null ? 'has been flushed' : 'has been flushed, or may not have reported some changes';
+    const why =
+      this.nodes === null ? 'has been flushed' : 'may not have reported some changes, as after a failover or a flush';
     listener.onMessage = ([, , names]) => {
       if (names === null) this.gap ??= `${nameOf(this.source)} ${why}`;
       else for (const name of names as string[]) this.changed.add(name);

@@ -1,9 +1,9 @@
 /** The command lines of `gramme backup` and `gramme restore` (docs/BACKUP.md). */
 import * as path from 'node:path';
 import { type Command, Option } from 'commander';
+import { atAnyNode } from '../client/any-node.ts';
 import { type ToolConnection, unlessSilent } from '../client/connection.ts';
 import { nodeCommand, print, printProgress, refuseDatabaseIn, type Target, withNode } from '../client/node-options.ts';
-import { atAnyNode } from '../cluster/any-node.ts';
 import { backUpCluster, clusterViewOf } from './cluster-backup.ts';
 import { checkBackups, type RestoreOptions, restoreLive } from './live-restore.ts';
 import { exitAtSignals, restore } from './restore.ts';

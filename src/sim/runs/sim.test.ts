@@ -130,7 +130,7 @@ for (const faults of tiers<Fault[]>([], [['kill', 'power']], [['cut'], ['pause',
     }
   });
 
-longTest('JSON, whatever happens: numbers count exactly, and every element is there once', async () => {
+releaseTest('JSON, whatever happens: numbers count exactly, and every element is there once', async () => {
   const workload = { classes: { n: 50, u: 50 }, hotShare: 0.6, coldKeys: 20 };
   for (const seed of seeds(0, 3, 60)) {
     const result = await runSeed({ seed, nodes: seed % 2 === 0 ? 5 : 3, seconds: 4, faults: FAULTS, workload });
@@ -140,7 +140,7 @@ longTest('JSON, whatever happens: numbers count exactly, and every element is th
   }
 });
 
-longTest('fields with deadlines, whatever happens: none is back after its time', async () => {
+releaseTest('fields with deadlines, whatever happens: none is back after its time', async () => {
   const workload = { classes: { f: 60, h: 20, r: 10 }, hotShare: 0.6, thinkMs: 10 };
   for (const seed of seeds(0, 2)) {
     const result = await runSeed({ seed, nodes: 4, seconds: 5, faults: FAULTS, workload });
@@ -170,7 +170,7 @@ for (const nodes of tiers([], [3], [5]))
     assert.ok(isolation.judged > 400 && isolation.undecided === 0, JSON.stringify(isolation));
   });
 
-longTest('commands over several keys, while nodes are cut off, stall and die', async () => {
+releaseTest('commands over several keys, while nodes are cut off, stall and die', async () => {
   for (const seed of seeds(0, 2)) {
     const result = await runSeed({ seed, nodes: 3, seconds: 8, faults: ['cut', 'pause', 'kill'], workload: FAMILIES });
     assert.ok(result.passed, explain(result));

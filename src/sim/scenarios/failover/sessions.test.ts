@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import type { Break } from '../../../base/planted-bugs.ts';
 import { problemsOf } from '../../checkers/verdict.ts';
 import { GROUP, ORDINARY } from '../../clients/session-workload.ts';
-import { bulkSeeds, longTest, tieredTest } from '../../effort.ts';
+import { bulkSeeds, laterTest, tieredTest, tiers } from '../../effort.ts';
 import type { SessionFault } from '../../faults/session-faults.ts';
 import { drawSessionPlan, runSessions, type SessionPlan } from '../../runs/session-run.ts';
 import { planted } from '../../world/planted.ts';
@@ -28,8 +28,8 @@ const BUGS: [Break, SessionFault, string, RegExp, Partial<SessionPlan>?][] = [
   ['replaysTooFew', 'vanish', ORDINARY, /the message \S+ is lost/, { trouble: 'single' }],
 ];
 
-for (const [bug, only, prefix, complaint, more] of BUGS)
-  longTest(`planted: ${bug} is found under the fault ${only}`, async (t) => {
+for (const [bug, only, prefix, complaint, more] of tiers([], BUGS.slice(0, 2), BUGS.slice(2)))
+  laterTest(`planted: ${bug} is found under the fault ${only}`, async (t) => {
     for (let seed = 1; seed <= MAX_SEEDS; seed++) {
       const plan = {
         seed,

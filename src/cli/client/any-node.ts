@@ -7,11 +7,19 @@
  */
 import type { Command } from 'commander';
 import { formatAddress, hostAndPort } from '../../base/address.ts';
-import type { ToolConnection } from '../client/connection.ts';
-import { CONNECT_MS, infoFields, listOf, pairs, printProgress, type Target, withNode } from '../client/node-options.ts';
-import { UsageError } from '../client/usage-error.ts';
-import { hasMajority, NO_MAJORITY } from './majority.ts';
-import { whyNotReady } from './ping.ts';
+import type { ToolConnection } from './connection.ts';
+import { hasMajority, NO_MAJORITY, whyNotReady } from './node-fitness.ts';
+import {
+  type Address,
+  CONNECT_MS,
+  infoFields,
+  listOf,
+  pairs,
+  printProgress,
+  type Target,
+  withNode,
+} from './node-options.ts';
+import { UsageError } from './usage-error.ts';
 
 const LISTED_NODE = /^([^\s:/@]+|\[[\da-f:.]+\]):\d{1,5}$/i;
 
@@ -57,6 +65,21 @@ async function chooseNode(target: Target, addresses: readonly string[]): Promise
   }
   if (answering.length === 0) throw new Error(`no node of GRAMME_NODES answers:\n  ${reasons.join('\n  ')}`);
   return chosen(answering[0]);
+}
+
+/** Returns the address from which to read the keys of a server that a URL names. Only a listed node has a substitute. */
+export async function readableAt(address: Address): Promise<Address> {
+  const { host, port, user, password, isSecure, tls } = address;
+  const target = {
+    ...tls,
+    host,
+    port: String(port),
+    user: user || undefined,
+    password: password || undefined,
+    tls: isSecure,
+  };
+  const addresses = candidatesFor(target);
+  return addresses.length === 1 ? address : { ...address, ...hostAndPort(await chooseNode(target, addresses)) };
 }
 
 /**
