@@ -34,7 +34,7 @@ export interface Scrape {
 /**
  * Scrapes the metrics port at this URL. As in Prometheus, a node that does not answer has only `up` with the value 0.
  */
-export async function scrape(url: string): Promise<Scrape> {
+export async function scrape(url: string, job = 'gramme'): Promise<Scrape> {
   const page = await fetch(`${url}/metrics`).then(
     async (response) => `${await response.text()}\nup 1`,
     () => 'up 0',
@@ -43,7 +43,7 @@ export async function scrape(url: string): Promise<Scrape> {
   for (const [, name, labels, value] of page.matchAll(/^(\w+)(?:\{(.*)\})? (\S+)$/gm))
     if (USED_NAMES.has(name))
       values.set(
-        `${name}{job="gramme",instance="node"${labels ? `,${labels}` : ''}}`,
+        `${name}{job="${job}",instance="node"${labels ? `,${labels}` : ''}}`,
         Number(value.replace('Inf', 'Infinity')),
       );
   return { at: performance.now(), values };

@@ -19,6 +19,7 @@ import { needs } from '../harness/programs.ts';
 import { shared } from '../harness/scope.ts';
 import { GRAMME, nodePort, startNode } from '../harness/start.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
+import { startProxy } from '../proxy/proxy.ts';
 import { assertAlerts, type Course, RULES, type Scrape, scrape, sumOf } from './alert-rules.ts';
 
 interface Trouble {
@@ -373,6 +374,30 @@ const TROUBLES: readonly Trouble[] = [
       }
       await node.kill();
       return { calm: scrapes[0], troubled: [...scrapes.slice(1), await look(node)] };
+    },
+  },
+  {
+    what: 'a proxy refuses a client, loses its only node during a blocking pop, and ends',
+    fires: ['GrammeProxyDropsClients', 'GrammeProxyWritesInDoubt', 'GrammeProxyHasNoNode', 'GrammeProxyDown'],
+    silent: ['GrammeNodeDown'],
+    async cause(t) {
+      const node = await startNode(t, { mode: 'process' });
+      const proxy = await startProxy(t, [node], ['--max-clients', '1', '--wait-ms', '1000']);
+      const lookAtProxy = () => scrape(proxy.pages, 'gramme-proxy');
+      const reaches = (metric: string, value: number) =>
+        eventually(async () => assert.equal(await proxy.metric(metric), value, metric));
+      await reaches('ready', 1);
+      const calm = await lookAtProxy();
+      const popped = (await proxy.connect()).send(['BLPOP', 'jobs', '0']);
+      await eventually(async () => assert.equal((await node.info('clients')).get('blocked_clients'), '1'));
+      await proxy.socket();
+      await reaches('dropped_clients_total{reason="clients"}', 1);
+      await node.kill();
+      assert.match(await popped, /INDOUBT/);
+      await reaches('ready', 0);
+      const alone = await lookAtProxy();
+      await proxy.child.kill();
+      return { calm, troubled: [alone, alone, alone, await lookAtProxy()] };
     },
   },
 ];

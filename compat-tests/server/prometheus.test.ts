@@ -94,15 +94,9 @@ longTest('alerts fire for the node that has the trouble, and not for the one tha
     { series: `gramme_${name}{instance="well"${labels}}`, values: well },
   ];
   const firing = ['GrammeDiskGettingFull', 'GrammeDiskAboutToBeFull', 'GrammePeerMissing', 'GrammeSlow'];
-  firing.push('GrammeProxyDown', 'GrammeProxyHasNoNode', 'GrammeProxyWritesInDoubt', 'GrammeProxyDropsClients');
   const input = [
     ...series('disk_used_ratio', '0.85x30', '0.5x30'),
     ...series('disk_full_in_seconds', '3000-60x30', '100000x30'),
-    { series: 'up{job="gramme-proxy",instance="ill"}', values: '0x30' },
-    { series: 'up{job="gramme-proxy",instance="well"}', values: '1x30' },
-    ...series('proxy_ready', '0x30', '1x30'),
-    ...series('proxy_in_doubt_total', '0x20 1x10', '4x30'),
-    ...series('proxy_dropped_clients_total', '0x20 1x10', '4x30', ',reason="gap"'),
     ...series('members_missing', '1x30', '0x30'),
     ...series('request_duration_seconds_count', '0+1000x30', '0+1000x30'),
     ...series('request_duration_seconds_bucket', '0+900x30', '0+999x30', ',le="0.262144"'),

@@ -31,6 +31,7 @@ secret:
 
 tls:
   # A secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. With it, clients and nodes speak only TLS.
+  # Set it only for a new cluster, because a pod with TLS reaches no pod without it.
   # The certificate must allow both serverAuth and clientAuth, and have the names by which clients reach the pods.
   secretName: ""
 
