@@ -22,12 +22,15 @@ longTest('the example of client-side caching hears of a change, also after a mov
   );
   for (const client of [redis, listener.on('error', () => {})]) atEnd(t, () => client.disconnect());
   const first = nodes.find(({ port }) => port === redis.stream.remotePort)!;
-  const hears = async (key: string) => {
-    await redis.get(key);
-    await nodes.find((node) => node !== first)!.call('INCR', key);
-    await eventually(() => assert.ok(forgotten.includes(key), String(forgotten)));
-  };
+  // For a second after a failure, a node invalidates all keys at once, and so names none of those that were read before.
+  const hears = (key: string) =>
+    eventually(async () => {
+      await redis.get(key);
+      await nodes.find((node) => node !== first)!.call('INCR', key);
+      assert.ok(forgotten.includes(key), String(forgotten));
+    });
   await hears('before');
   await first.kill();
   await hears('after');
+  assert.ok(forgotten.includes('null'), 'the move has invalidated all keys');
 });
