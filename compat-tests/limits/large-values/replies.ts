@@ -17,6 +17,9 @@ const SLOW_MS = 1500;
 /** The time for a whole pipeline, in ms, because a client's timeout of a command counts from its sending. */
 const PIPELINE_MS = 600_000;
 
+/** Each node coordinates its share of the keys, so that one client's commands go to several coordinators. */
+const NO_LEAD = { 'cluster-coordinators': 'each' };
+
 const times = <T>(count: number, make: () => T) => Array.from({ length: count }, make);
 const gets = (key: string, count = COUNT) => times(count, () => ['GET', key]);
 const connect = (node: ProcessNode) => node.connect({ commandTimeout: PIPELINE_MS });
@@ -37,7 +40,10 @@ async function expectValuesSlowly(redis: Redis, commands: readonly (readonly str
 /** Returns a key for each node, which that node coordinates. */
 async function keyForEach(cluster: ProcessCluster): Promise<string[]> {
   const keys = new Map<ProcessNode, string>();
-  for (let i = 0; keys.size < cluster.nodes.length; i++) keys.set(await cluster.coordinatorOf(`k${i}`), `k${i}`);
+  for (let i = 0; keys.size < cluster.nodes.length; i++) {
+    assert.ok(i < 10_000, 'some node coordinates no key');
+    keys.set(await cluster.coordinatorOf(`k${i}`), `k${i}`);
+  }
   return cluster.nodes.map((node) => keys.get(node)!);
 }
 
@@ -119,7 +125,7 @@ export const REPLIES: Row[] = [
   {
     name: 'replies that a replica gives, and forwarded replies',
     async run(box) {
-      const cluster = await box.cluster(3);
+      const cluster = await box.cluster(3, NO_LEAD);
       const [, second, third] = await keyForEach(cluster);
       const redis = await connect(cluster.node(0));
       await fill(redis, [second, third]);
@@ -133,7 +139,7 @@ export const REPLIES: Row[] = [
   {
     name: 'replies of commands with the keys of several coordinators',
     async run(box) {
-      const cluster = await box.cluster(3);
+      const cluster = await box.cluster(3, NO_LEAD);
       const [own, second, third] = await keyForEach(cluster);
       const redis = await connect(cluster.node(0));
       await fill(redis, [own, second]);
@@ -157,7 +163,7 @@ export const REPLIES: Row[] = [
   {
     name: 'pipelines of writes while a replica is paused, and of forwarded copies',
     async run(box) {
-      const cluster = await box.cluster(3);
+      const cluster = await box.cluster(3, NO_LEAD);
       const [own, second] = await keyForEach(cluster);
       const redis = await connect(cluster.node(0));
       cluster.node(2).pause();
