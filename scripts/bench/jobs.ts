@@ -2,9 +2,8 @@
  * Measures BullMQ on three nodes, on ordinary keys and in a group, beside one `redis-server`.
  *
  * Each job of `addBulk` makes six writes, which all three replicas apply. A new server is several times slower for its
- * first few thousand jobs, while Node.js compiles their code. On ordinary keys, each script acquires leases until the
- * cluster has changed to one coordinator, which then reads each key from another replica too until it has compared its
- * partitions. A group avoids both.
+ * first few thousand jobs, while Node.js compiles their code. On ordinary keys, the lead reads each key from another
+ * replica too until it has compared its partitions. A group avoids that.
  */
 import { Queue } from 'bullmq';
 import { someJobs } from './programs.ts';

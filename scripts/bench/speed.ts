@@ -3,7 +3,7 @@
  *
  * The systems take turns, each on fresh servers with `appendfsync everysec`, and only the measured one runs. A turn
  * first writes keys for the reads, and runs each load after a warm-up. A cell has the median rate of the rounds, and
- * that rate divided by the opponent's. Jobs come last, because they make a cluster change to one coordinator.
+ * that rate divided by the opponent's.
  */
 import assert from 'node:assert/strict';
 import type { ProcessCluster } from '../../compat-tests/harness/cluster.ts';
