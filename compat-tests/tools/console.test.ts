@@ -10,12 +10,15 @@ import type { Redis } from 'ioredis';
 import type { Ran } from '../../src/cli/console/command-line.ts';
 import { type Console, startConsole } from '../../src/cli/console/console.ts';
 import type { ShownDocument } from '../../src/cli/console/documents.ts';
+import { ANSWER_MS } from '../../src/cli/console/nodes.ts';
 import type { Found } from '../../src/cli/console/search.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { findProgram } from '../harness/programs.ts';
 import { fileScope } from '../harness/scope.ts';
 import { startNode } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
+import { consoleOf } from './console-page.ts';
 
 const EVIL = '<img src=x onerror=alert(1)>';
 
@@ -212,6 +215,23 @@ test('collections are read a page at a time and changed item by item, and bytes 
   assert.deepEqual(await redis.lindexBuffer('l', 1), Buffer.from([255]));
   await change('h', { do: 'remove' });
   assert.equal(await redis.exists('h'), 0);
+});
+
+longTest('a command on a key may take long, but not at a frozen node', async (t) => {
+  const node = await startNode(t, { mode: 'process' });
+  const page = await consoleOf(t, node);
+  await node.call('ZADD', 'z', 1, 'one');
+  const pageOf = () => ask<Page>(page, 'page', { db: 0, key: 'z', match: '', from: '' });
+  await node.call('CLIENT', 'PAUSE', 2 * ANSWER_MS, 'WRITE');
+  const changed = ask(page, 'change', { db: 0, key: 'z', change: { do: 'expire', seconds: 1000 } });
+  await eventually(async () => assert.equal((await node.info('clients')).get('blocked_clients'), '1'));
+  // The read waits behind the paused write, because both use one connection.
+  const [, { items }] = await Promise.all([changed, pageOf()]);
+  assert.deepEqual(items, [{ name: 'one', value: '1', cut: 0 }]);
+  assert.ok(Number(await node.call('TTL', 'z')) > 0);
+  node.pause();
+  await assert.rejects(pageOf(), /does not respond/);
+  node.resume();
 });
 
 test('keys are found a bounded part at a time: all, by name, and those with siblings', async () => {

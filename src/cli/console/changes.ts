@@ -10,7 +10,7 @@ import { z } from 'zod';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { Refused } from './http.ts';
 import { digestOf, GONE, SCAN_STEP } from './keys.ts';
-import { ask, forBytes, type Nodes } from './nodes.ts';
+import { forBytes, type Nodes } from './nodes.ts';
 
 /** The longest TTL that the page may set, in seconds. It is a hundred years. */
 export const MAX_TTL_SECONDS = 100 * 365 * 86_400;
@@ -52,7 +52,7 @@ export async function change(nodes: Nodes, db: number, key: string, what: z.infe
   const node = await nodes.database(db);
   /** Runs a command that replies with 0 if what it should change is missing. */
   const run = async (whyNot: string, ...command: string[]) => {
-    if ((await ask(node, command)) === 0) throw new Refused(whyNot);
+    if ((await node.call(command)) === 0) throw new Refused(whyNot);
   };
   // WATCH applies to a whole connection, so no other request may share the connection.
   const write = (type: string, conditions: Condition[], ...commands: string[][]) =>
@@ -61,10 +61,10 @@ export async function change(nodes: Nodes, db: number, key: string, what: z.infe
     );
   switch (what.do) {
     case 'remove':
-      return void (await ask(node, 'UNLINK', key));
+      return void (await node.call('UNLINK', key));
     case 'expire':
       if (what.seconds > 0) return run(GONE, 'EXPIRE', key, String(what.seconds));
-      return (await ask(node, 'PERSIST', key)) === 1 ? undefined : run(GONE, 'EXISTS', key);
+      return (await node.call('PERSIST', key)) === 1 ? undefined : run(GONE, 'EXISTS', key);
     case 'set-field': {
       const { name, value, old } = what;
       const set = old === null ? ['HSET', key] : ['HSETEX', key, 'KEEPTTL', 'FIELDS', '1'];
@@ -136,9 +136,9 @@ async function writeIf(
   commands: string[][],
 ): Promise<void> {
   for (let tries = 0; tries < MAX_TRIES; tries++) {
-    await ask(node, 'WATCH', key);
+    await node.call('WATCH', key);
     for (const { read, holds, otherwise } of conditions)
-      if (!holds(await ask(node, read))) throw new Refused(otherwise);
+      if (!holds(await node.call(read))) throw new Refused(otherwise);
     if (await transact(node, commands)) return;
   }
   throw new Refused(BUSY);
@@ -146,8 +146,8 @@ async function writeIf(
 
 /** Runs the commands in a transaction. Resolves with false if a watched key has changed. */
 async function transact(node: ToolConnection, commands: string[][]): Promise<boolean> {
-  for (const command of [['MULTI'], ...commands]) await ask(node, command);
-  const replies = (await ask(node, 'EXEC')) as Reply[] | null;
+  for (const command of [['MULTI'], ...commands]) await node.call(command);
+  const replies = (await node.call('EXEC')) as Reply[] | null;
   const failed = replies?.find((reply) => reply instanceof Error);
   if (failed !== undefined) throw new Refused(failed.message);
   return replies !== null;
@@ -158,7 +158,7 @@ async function wholeMember(node: ToolConnection, key: string, beginning: string,
   const pattern = `${beginning.slice(0, SOUGHT_BYTES).replace(/[*?[\\]/g, '\\$&')}*`;
   let cursor = '0';
   do {
-    const reply = await ask(node, 'SSCAN', key, cursor, 'MATCH', pattern, 'COUNT', String(SCAN_STEP));
+    const reply = await node.call('SSCAN', key, cursor, 'MATCH', pattern, 'COUNT', String(SCAN_STEP));
     const [next, members] = reply as [string, string[]];
     const found = members.find((member) => digestOf(member) === digest);
     if (found !== undefined) return found;
@@ -185,7 +185,7 @@ export function create(nodes: Nodes, db: number, key: string, { type, name, valu
   return nodes.alone(nodes.entry, db, forBytes, async (node) => {
     if (type === 'string') {
       const expiry = seconds === 0 ? [] : ['EX', String(seconds)];
-      if ((await ask(node, 'SET', key, value, 'NX', expiry)) === null) throw new Refused(EXISTS);
+      if ((await node.call('SET', key, value, 'NX', expiry)) === null) throw new Refused(EXISTS);
       return;
     }
     const write = {
@@ -196,8 +196,8 @@ export function create(nodes: Nodes, db: number, key: string, { type, name, valu
       stream: ['XADD', key, '*', name, value],
       json: ['JSON.SET', key, '$', value],
     }[type];
-    await ask(node, 'WATCH', key);
-    if ((await ask(node, 'EXISTS', key)) !== 0) throw new Refused(EXISTS);
+    await node.call('WATCH', key);
+    if ((await node.call('EXISTS', key)) !== 0) throw new Refused(EXISTS);
     if (!(await transact(node, seconds > 0 ? [write, ['EXPIRE', key, String(seconds)]] : [write])))
       throw new Refused(EXISTS);
   });

@@ -8,7 +8,7 @@ import type { Reply, ToolConnection } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
 import { Refused } from './http.ts';
 import { GONE } from './keys.ts';
-import { ask, type Nodes } from './nodes.ts';
+import type { Nodes } from './nodes.ts';
 
 /** A document that takes more bytes of memory than this is shown only part by part. */
 const WHOLE_BYTES = 4 * 1024 * 1024;
@@ -40,8 +40,8 @@ export async function readDocument(nodes: Nodes, db: number, key: string, path: 
     return { texts, isCut };
   };
   if (path === ROOT && (await memoryOf(node, key)) > WHOLE_BYTES) {
-    const type = String(await ask(node, 'JSON.TYPE', key));
-    const hasFew = type === 'object' && Number(await ask(node, 'JSON.OBJLEN', key)) <= MAX_NAMES;
+    const type = String(await node.call('JSON.TYPE', key));
+    const hasFew = type === 'object' && Number(await node.call('JSON.OBJLEN', key)) <= MAX_NAMES;
     const names = hasFew ? (await readBeginning('JSON.OBJKEYS', key)).texts : [];
     return { text: null, isCut: true, outline: { type, names } };
   }
@@ -51,10 +51,10 @@ export async function readDocument(nodes: Nodes, db: number, key: string, path: 
 
 /** Resolves with the memory that a document takes, in bytes, or with 0 if the user may not query it. */
 function memoryOf(node: ToolConnection, key: string): Promise<number> {
-  return ask(node, 'JSON.DEBUG', 'MEMORY', key).then(Number, () => 0);
+  return node.call('JSON.DEBUG', 'MEMORY', key).then(Number, () => 0);
 }
 
 /** Returns the reply of BF.INFO, with its original field names. */
 export async function readFilter(nodes: Nodes, db: number, key: string): Promise<Record<string, Reply>> {
-  return pairs(await ask(await nodes.database(db), 'BF.INFO', key));
+  return pairs(await (await nodes.database(db)).call('BF.INFO', key));
 }

@@ -10,7 +10,7 @@ import { pushAll } from '../../base/lists.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { LENGTHS } from '../copy/large-values.ts';
 import { Refused } from './http.ts';
-import { ask, type Nodes } from './nodes.ts';
+import type { Nodes } from './nodes.ts';
 import { patternOf, SEARCH_MS } from './search.ts';
 
 /** One step of a search examines this many items. */
@@ -59,9 +59,9 @@ export async function aboutKeys(nodes: Nodes, db: number, keys: string[]): Promi
 
 export async function aboutKey(node: ToolConnection, key: string): Promise<FoundKey> {
   const [type, deadline, usage] = await Promise.all([
-    ask(node, 'TYPE', key),
-    ask(node, 'PEXPIRETIME', key),
-    ask(node, 'MEMORY', 'USAGE', key).catch(() => null),
+    node.call('TYPE', key),
+    node.call('PEXPIRETIME', key),
+    node.call('MEMORY', 'USAGE', key).catch(() => null),
   ]);
   return {
     key,
@@ -76,7 +76,7 @@ const SIZES: Record<string, string> = { string: 'STRLEN', ...LENGTHS };
 /** Returns the length of a string in bytes, or the number of items of a collection. */
 export async function sizeOf(node: ToolConnection, { key, type }: FoundKey): Promise<number> {
   const command = SIZES[type];
-  return command === undefined ? 0 : Number(await ask(node, command, key));
+  return command === undefined ? 0 : Number(await node.call(command, key));
 }
 
 function item(name: string, value: string | null = null): Item {
@@ -96,16 +96,16 @@ const inPairs = (list: string[]): Item[] =>
  */
 export async function pageOf(nodes: Nodes, db: number, key: string, match: string, from: string): Promise<ItemPage> {
   const node = await nodes.database(db);
-  const type = String(await ask(node, 'TYPE', key));
+  const type = String(await node.call('TYPE', key));
   if (type === 'hash' || type === 'set' || (type === 'zset' && match !== ''))
     return scanned(node, type, key, match, from);
   const start = Number(from || 0);
   const last = String(start + PAGE_ITEMS - 1);
   const following = (items: Item[]) => ({ items, next: items.length < PAGE_ITEMS ? '' : String(start + PAGE_ITEMS) });
   if (type === 'zset')
-    return following(inPairs((await ask(node, 'ZRANGE', key, String(start), last, 'WITHSCORES')) as string[]));
+    return following(inPairs((await node.call('ZRANGE', key, String(start), last, 'WITHSCORES')) as string[]));
   if (type === 'list') {
-    const values = (await ask(node, 'LRANGE', key, String(start), last)) as string[];
+    const values = (await node.call('LRANGE', key, String(start), last)) as string[];
     return following(values.map((value, i) => item(String(start + i), value)));
   }
   if (type === 'stream') return entries(node, key, from);
@@ -129,7 +129,7 @@ async function scanned(
   let cursor = from || '0';
   const count = String(match === '' ? PAGE_ITEMS : SCAN_STEP);
   do {
-    const [next, found] = (await ask(node, SCANS[type], key, cursor, 'MATCH', patternOf(match), 'COUNT', count)) as [
+    const [next, found] = (await node.call(SCANS[type], key, cursor, 'MATCH', patternOf(match), 'COUNT', count)) as [
       string,
       string[],
     ];
@@ -146,7 +146,7 @@ async function scanned(
 const READS: Record<string, string> = { hash: 'HGET', set: 'SISMEMBER', zset: 'ZSCORE' };
 
 async function exactly(node: ToolConnection, type: string, key: string, name: string): Promise<Item[]> {
-  const found = await ask(node, READS[type], key, name);
+  const found = await node.call(READS[type], key, name);
   if (type === 'set') return found === 1 ? [item(name)] : [];
   return found === null ? [] : [item(name, String(found))];
 }
@@ -154,7 +154,7 @@ async function exactly(node: ToolConnection, type: string, key: string, name: st
 /** Reads a page of a stream's entries, the latest first. */
 async function entries(node: ToolConnection, key: string, from: string): Promise<ItemPage> {
   const count = String(PAGE_ITEMS);
-  const list = (await ask(node, 'XREVRANGE', key, from === '' ? '+' : `(${from}`, '-', 'COUNT', count)) as [
+  const list = (await node.call('XREVRANGE', key, from === '' ? '+' : `(${from}`, '-', 'COUNT', count)) as [
     string,
     Reply[],
   ][];

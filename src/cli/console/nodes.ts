@@ -19,7 +19,7 @@ const NOT_READY = /\b(LOADING|CLUSTERDOWN)\b/;
 export const CLIENT_NAME = 'gramme-console';
 /** The name of a connection that runs a typed line, which is the user's work and not the console's. */
 export const TYPED_NAME = 'gramme-console-command';
-/** How long a node has for each answer, in ms. */
+/** How long a node has for a login, a ping or a question about the cluster, in ms. */
 export const ANSWER_MS = 5000;
 
 /** Decodes the strings of a reply, which have one character per byte, as UTF-8. */
@@ -28,7 +28,10 @@ export function textOf(reply: Reply): Reply {
   return Array.isArray(reply) ? reply.map(textOf) : reply;
 }
 
-/** Sends one command, whose strings have one character per byte. */
+/**
+ * Sends a command whose reply is due within `ANSWER_MS`. A command on keys is sent with `call` instead, and may take as
+ * long as its node answers pings, because the node may first have to load or sort a large collection.
+ */
 export const ask = (node: Asked, ...args: Words[]): Promise<Reply> => node.ask(ANSWER_MS, ...args);
 
 /** A connection whose strings have one character per byte. `ask` rejects if the node replies with an error. */
@@ -110,7 +113,9 @@ export class Nodes {
   private async connect<C extends Asked>(address: string, over: (socket: Socket, ownWork: OwnWork) => C): Promise<C> {
     const { user, password } = this.address;
     const login = user === '' ? [password] : [user, password];
-    const node = over(await dial({ ...this.address, ...hostAndPort(address) }, CONNECT_MS), this.ownWorkAt(address));
+    const place = { ...this.address, ...hostAndPort(address) };
+    const node = over(await dial(place, CONNECT_MS), this.ownWorkAt(address));
+    if (node instanceof ToolConnection) node.dropIfFrozen(place, ANSWER_MS);
     try {
       // A user without a password must log in too, or the connection would have the rights of the default user.
       if (login.join('') !== '') await ask(node, 'AUTH', login.map(bytesOf));

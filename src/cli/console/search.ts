@@ -4,7 +4,7 @@
  * strings with one character per byte.
  */
 import { isPattern } from '../../base/glob.ts';
-import { ask, type Nodes } from './nodes.ts';
+import type { Nodes } from './nodes.ts';
 
 /** How long one request searches for keys or items, in ms. */
 export const SEARCH_MS = 700;
@@ -44,13 +44,13 @@ export async function search(nodes: Nodes, asked: Search): Promise<Found> {
   const names = new Set<string>();
   let { cursor } = asked;
   // If the user has typed a key's full name, that key is shown at once.
-  if (cursor === '0' && text !== '' && !siblings && (await ask(node, 'EXISTS', text).catch(() => 0)) === 1)
+  if (cursor === '0' && text !== '' && !siblings && (await node.call('EXISTS', text).catch(() => 0)) === 1)
     names.add(text);
   const command = siblings ? ['DYNAMO', 'SIBLINGS'] : ['SCAN'];
   let count = FIRST_STEP_KEYS;
   let bytes = 0;
   do {
-    const reply = await ask(node, command, cursor, 'MATCH', patternOf(text), 'COUNT', String(count));
+    const reply = await node.call(command, cursor, 'MATCH', patternOf(text), 'COUNT', String(count));
     const [next, found] = reply as [string, string[]];
     for (const name of found) {
       names.add(name);

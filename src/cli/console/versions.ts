@@ -50,7 +50,7 @@ export async function readKey(observer: Observer, db: number, key: string): Prom
   const size = await sizeOf(node, about);
   if (about.type !== 'string') return { ...about, size, versions: [], context: '' };
   if (Math.max(size, about.bytes ?? 0) > READ_BYTES) {
-    const value = String(await ask(node, 'GETRANGE', key, '0', String(PART_BYTES - 1)));
+    const value = String(await node.call('GETRANGE', key, '0', String(PART_BYTES - 1)));
     const versions = [{ value, size, digest: '', at: 0, node: '', deadline: about.deadline }];
     return { ...about, size, versions, context: '' };
   }
@@ -61,7 +61,7 @@ export async function readKey(observer: Observer, db: number, key: string): Prom
 }
 
 async function readVersions(observer: Observer, node: ToolConnection, key: string) {
-  const [context, values, dots] = (await ask(node, 'DGET', key, 'WITHDOTS')) as [string, string[], Reply[][]];
+  const [context, values, dots] = (await node.call('DGET', key, 'WITHDOTS')) as [string, string[], Reply[][]];
   const versions = values.map((value, i): Version => {
     const [actor, at, deadline] = dots[i];
     const written = { at: Number(at), node: writerOf(observer, String(actor)), deadline: Number(deadline) };
@@ -94,7 +94,7 @@ export async function settle(
   { chosen, context, digests }: z.infer<typeof CHOICE>,
 ): Promise<string> {
   const node = await observer.nodes.database(db);
-  if ((await ask(node, 'TYPE', key)) !== 'string') throw new Refused(GONE);
+  if ((await node.call('TYPE', key)) !== 'string') throw new Refused(GONE);
   let present = await readVersions(observer, node, key);
   if (present.versions.length === 0) throw new Refused(GONE);
   const same = 'digest' in chosen ? present.versions.filter(({ digest }) => digest === chosen.digest) : [];
@@ -108,6 +108,7 @@ export async function settle(
   let { deadline } = kept ?? present.versions[0];
   for (let saves = 0; saves < MAX_SAVES; saves++) {
     const ttl = ttlOptions(observer, deadline, present.versions[0].deadline);
+    // The choice of the TTL holds only for `ANSWER_MS`.
     await ask(node, 'DSET', key, value, 'CONTEXT', isAllSeen() ? present.context : context, ttl);
     present = await readVersions(observer, node, key);
     if (present.versions.length < 2 || !isAllSeen()) break;
@@ -128,7 +129,7 @@ function ttlOptions({ status, nodes }: Observer, deadline: number, keyDeadline: 
 /** Returns the nodes that hold a key, as `gramme explain` reports them. */
 export async function whereIs(observer: Observer, db: number, key: string): Promise<Where> {
   const node = await observer.nodes.database(db);
-  const { context, hinted, ...rest } = pairs(await ask(node, 'DYNAMO', 'EXPLAIN', key));
+  const { context, hinted, ...rest } = pairs(await node.call('DYNAMO', 'EXPLAIN', key));
   const states = new Map<string, number>();
   const holders = listOf(context).map((h) => {
     const state = stateNameOf(h, 'group' in rest);
