@@ -24,6 +24,8 @@ const WARM_DEPTH = 8;
 const WARM_SECONDS = 2;
 const MEASURED_SECONDS = 5;
 const VALUE = 'v'.repeat(100);
+/** With these directives each node coordinates its share, and `CLUSTER SLOTS` names it as the master of that share. */
+const DIRECT_ROUTING = ['--cluster-coordinators', 'each', '--cluster-enabled', 'yes'];
 
 const CLIENTS = ['cluster', 'plain'] as const;
 /** Each node gets `depth` commands at once, `perSecond` times a second. */
@@ -75,7 +77,7 @@ async function costOf({ nodes }: ProcessCluster, shares: string[][], load: Load,
 
 /** Returns the costs in a cluster of this size, in the order of the table's rows. */
 async function costsOf(size: number): Promise<number[]> {
-  const cluster = await startProcesses(size, '--appendfsync', 'everysec', '--cluster-coordinators', 'each');
+  const cluster = await startProcesses(size, '--appendfsync', 'everysec', ...DIRECT_ROUTING);
   try {
     const costs: number[] = [];
     for (const clients of CLIENTS) {
