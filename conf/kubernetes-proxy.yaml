@@ -17,7 +17,7 @@ spec:
         # With this restart policy, the proxy starts before the program and stops after it.
         - name: gramme-proxy
           restartPolicy: Always
-          image: registry.example/gramme:0.10.0
+          image: registry.example/gramme:0.11.0
           command: [gramme, proxy]
           args:
             - gramme-0.gramme-nodes:6379

@@ -98,7 +98,7 @@ spec:
       containers:
         - name: gramme
           # Built from the Dockerfile, and pushed to a registry of yours.
-          image: registry.example/gramme:0.10.0
+          image: registry.example/gramme:0.11.0
           args:
             # The seeds say which cluster this is. They stay the same at any number of pods.
             - --cluster-seeds
