@@ -9,6 +9,7 @@
  *   TEST_SEED=7 npm test         other seeds, at the usual sizes
  *   npm run test:quick           the files of `npm test` that take a moment
  *   npm test -- src/store        only files whose path contains one of the words
+ *   npm test -- --simulated      only the files in simulated time
  *   npm test -- --name 'a TTL'   only tests whose name contains the text
  *   npm test -- --verbose        every test with its duration, and the files that cost the most processor time
  */
@@ -24,26 +25,42 @@ import { releasePartNamed, releasePartOf } from './test/release-parts.ts';
 const flag = { type: 'boolean' } as const;
 const text = { type: 'string' } as const;
 
-function selectFiles(effort: Effort, words: readonly string[], isQuick: boolean, part?: string): TestFile[] {
+interface Selection {
+  quick?: boolean;
+  simulated?: boolean;
+  part?: string;
+}
+
+function selectFiles(effort: Effort, words: readonly string[], { quick, simulated, part }: Selection): TestFile[] {
   if (part !== undefined && effort !== 'release') throw new Error('only npm run test:release has parts');
   const files = testFiles()
     .filter((file) => part === undefined || releasePartOf(file) === releasePartNamed(part))
     .filter(({ path }) => words.length === 0 || words.some((word) => path.includes(word)))
-    .filter((file) => belongsTo(effort, file) && (file.isQuick || !isQuick));
+    .filter(({ isolation }) => isolation === 'simulated' || !simulated)
+    .filter((file) => belongsTo(effort, file) && (file.isQuick || !quick));
   if (files.length === 0) throw new Error('no test file matches');
   return files;
 }
 
 async function main(): Promise<boolean> {
   const { values: flags, positionals: words } = parseArgs({
-    options: { long: flag, release: flag, search: flag, quick: flag, verbose: flag, name: text, part: text },
+    options: {
+      long: flag,
+      release: flag,
+      search: flag,
+      quick: flag,
+      simulated: flag,
+      verbose: flag,
+      name: text,
+      part: text,
+    },
     allowPositionals: true,
   });
   const effort: Effort = flags.search ? 'search' : flags.release ? 'release' : flags.long ? 'long' : 'usual';
   process.env['TEST_EFFORT'] = effort;
   if (effort === 'search') console.log(`TEST_SEED=${(process.env['TEST_SEED'] ??= String(randomInt(1000, 2 ** 30)))}`);
 
-  const files = selectFiles(effort, words, flags.quick === true, flags.part);
+  const files = selectFiles(effort, words, flags);
   console.log(`Running ${files.length} test file${files.length === 1 ? '' : 's'} on Node.js ${process.versions.node}`);
   await compile(files.some(({ isolation }) => isolation !== 'simulated'));
   const output = new Output(process.stdout, {

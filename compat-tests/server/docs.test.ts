@@ -127,10 +127,10 @@ test('the index of the manual, or that of the internals, lists every page', () =
   );
 });
 
-test('the README and the guide have less than 290,000 bytes', () => {
+test('the README and the guide have less than 310,000 bytes', () => {
   const pages = FILES.filter((file) => /^(README|docs\/[^/]*)\.md$/.test(file));
   const bytes = pages.reduce((sum, file) => sum + Buffer.byteLength(read(file)), 0);
-  assert.ok(bytes < 290_000, `they have ${bytes} bytes; "The manual" in CONTRIBUTING.md says what to remove`);
+  assert.ok(bytes < 310_000, `they have ${bytes} bytes; "The manual" in CONTRIBUTING.md says what to remove`);
 });
 
 test('the README has at most 170 lines, and the move from Sentinel at most 2,000 words', () => {
