@@ -1,7 +1,8 @@
 // @isolation shared
 /**
  * Nodes of the last release are upgraded one by one, and clients write at old and new ones. Afterwards all counts are
- * right, also when the nodes have gone back on empty disks. The test builds that release from the repository's history.
+ * right, also when the nodes have gone back, on their files or on an empty disk. The test builds that release from
+ * the repository's history.
  */
 
 import assert from 'node:assert/strict';
@@ -23,8 +24,8 @@ import { GRAMME, startNodes } from '../harness/start.ts';
 import { runHere, succeeds } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
-/** The commit of 0.10.0. */
-const OLD = 'f07d1d18';
+/** The commit of 0.11.0. */
+const OLD = '6b4c085b';
 const KEYS = Array.from({ length: 60 }, (_, i) => `h${i}`);
 
 const hasHistory = spawnSync('git', ['cat-file', '-e', `${OLD}^{commit}`], { cwd: ROOT }).status === 0;
@@ -116,7 +117,7 @@ longTest('nodes are upgraded one by one, and go back', { skip }, async (t) => {
   };
   const goBack = async (node: ProcessNode) => {
     await stopFor(command, node);
-    fs.rmSync(node.directory, { recursive: true });
+    if (node === cluster.node(0)) fs.rmSync(node.directory, { recursive: true });
     await node.restart();
     await eventually(() => succeeds('status', '--check', ...node.at));
   };
@@ -205,11 +206,10 @@ longTest('killed voters of the last release keep the entries that they have not 
   await cluster.settled();
   for (const node of cluster.nodes) assert.doesNotMatch(node.log, /set aside|lost data/);
 
-  assert.equal(await third.terminate(), 0);
-  const files = () => fs.readdirSync(third.directory).filter((name) => name !== 'events.log');
-  const before = files();
-  third.launch = { ...third.launch, command };
-  await assert.rejects(third.restart());
-  assert.match(third.log, /has schema 8, this version knows up to 7; start the newer release/);
-  assert.deepEqual(files(), before);
+  // The way back needs no conversion, also after a crash.
+  await Promise.all(cluster.nodes.map((node) => node.kill()));
+  for (const node of cluster.nodes) node.launch = { ...node.launch, command };
+  await Promise.all(cluster.nodes.map((node) => node.restart()));
+  assert.equal(await eventually(() => third.call('GET', 'lock:n')), String(acknowledged));
+  for (const node of cluster.nodes) assert.doesNotMatch(node.log, /set aside|lost data/);
 });

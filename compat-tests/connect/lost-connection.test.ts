@@ -244,11 +244,9 @@ test('a command that has failed while it waited is not sent by a later connectio
 
 test("the server's own doubt gets the code too, and reconnectOnError does not repeat that write", async (t) => {
   const { redis } = await setUp(t, { reconnectOnError: () => 2 });
-  for (const code of ['NOREPLICAS_INDOUBT', 'INDOUBT']) {
-    const script = `redis.call('INCR', 'n') return redis.error_reply('${code} it may have run')`;
-    assert.equal(await outcome(redis.eval(script, 0)), 'INDOUBT');
-  }
-  assert.equal(await redis.get('n'), '2');
+  const script = "redis.call('INCR', 'n') return redis.error_reply('INDOUBT it may have run')";
+  assert.equal(await outcome(redis.eval(script, 0)), 'INDOUBT');
+  assert.equal(await redis.get('n'), '1');
 });
 
 test('update merges siblings with their context, honours keyPrefix, and repeats no write in doubt', async (t) => {
@@ -392,7 +390,7 @@ for (const enableAutoPipelining of [false, true]) {
     assert.equal(await node.call('GET', 'n'), String(ways.length));
 
     codes.length = 0;
-    const doubt = 'return redis.error_reply("NOREPLICAS_INDOUBT the write may have run")';
+    const doubt = 'return redis.error_reply("INDOUBT the write may have run")';
     redis.eval(doubt, 0);
     await eventually(() => assert.deepEqual(codes, ['INDOUBT']));
     assert.equal(await outcome(redis.eval(doubt, 0)), 'INDOUBT');

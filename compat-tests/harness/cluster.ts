@@ -114,7 +114,7 @@ export abstract class TestCluster<Node extends TestNode = TestNode> {
     expect('cluster_size', members.length);
     expect('partitions_moving', 0);
     expect('hints_held', 0);
-    // Older releases lack this field.
+    // The test of old data records releases that lack this field.
     if (info.has('takeover_percent')) expect('takeover_percent', 100);
     expect('partitions_tenured', info.get('partitions_coordinated'));
     if (info.has('groups')) expect('groups_serving', info.get('groups'));

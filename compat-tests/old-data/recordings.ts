@@ -33,6 +33,7 @@ export const RECORDINGS: readonly Recording[] = [
   { schema: 7, release: '0.8.0', commit: 'a4e9e940', nodes: 2 },
   { schema: 7, release: '0.9.0', commit: '2489a261', nodes: 2 },
   { schema: 7, release: '0.10.0', commit: 'f07d1d18', nodes: 2 },
+  { schema: 8, release: '0.11.0', commit: '6b4c085b', nodes: 2 },
 ];
 
 /** These files hold no data: spare room, a process id, and the index that SQLite rebuilds from its write-ahead log. */

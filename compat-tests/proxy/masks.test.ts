@@ -39,7 +39,7 @@ longTest('the proxy hides the cluster', { skip: noReference }, async (t) => {
     assert.deepEqual(differences, []);
   }
   assert.deepEqual(
-    [...(await node.info('commandstats')).keys()].filter((name) => /cluster|sentinel/.test(name)),
+    [...(await node.info('commandstats')).keys()].filter((name) => name.includes('cluster')),
     [],
   );
 });

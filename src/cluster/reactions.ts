@@ -42,7 +42,6 @@ export class Reactions {
       (peer) => laggingPeers.onLinkUp(peer),
       (peer) => cluster.takeover.onLinkUp(peer),
       (peer) => cluster.stopping.onLinkUp(peer),
-      (peer) => singleCoordinator.askForLead(peer),
       (peer) => this.welcomeBack(peer),
     );
     events.linkDown.add(

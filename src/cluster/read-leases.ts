@@ -23,7 +23,6 @@ interface ClusterView {
   readonly receiver: ReplicaReceiver;
   readonly uncommitted: UncommittedWrites;
   readonly otherSites: OtherSites;
-  readonly hasOlderMember: boolean;
 }
 
 /** Most parts of the cluster are built later, so they are read only when they are needed. */
@@ -59,9 +58,9 @@ export function buildReadLeases(cluster: ClusterView, { store, timers, listChang
 }
 
 /** Returns the id of the node that coordinates every partition, if all members are healthy and hold all partitions. */
-function leadOf({ ring, peers, routes, hasOlderMember }: ClusterView): string | null {
+function leadOf({ ring, peers, routes }: ClusterView): string | null {
   const { members } = ring;
-  if (!ring.hasLead || members.length < 2 || members.length > ring.n || hasOlderMember) return null;
+  if (!ring.hasLead || members.length < 2 || members.length > ring.n) return null;
   if (!ring.isMember(peers.self) || !members.every((id) => peers.isHealthy(id))) return null;
   const coordinatorOf = (p: number) => routes.of(p).coordinator?.id ?? peers.self;
   for (let p = 0; p < ring.partitions; p++) if (ring.isMoving(p) || coordinatorOf(p) !== coordinatorOf(0)) return null;

@@ -6,8 +6,8 @@ export const IN_DOUBT = 'INDOUBT';
 /** A lost connection has failed the command, which has changed nothing. */
 export const ABORTED = 'ABORTED';
 
-/** Matches the replies to a write that may have run. A node of 0.10.0 may send the longer code. */
-const DOUBTFUL = /^((NOREPLICAS_)?INDOUBT |ERR the script or transaction may have written)/;
+/** Matches the replies to a write that may have run. */
+const DOUBTFUL = /^(INDOUBT |ERR the script or transaction may have written)/;
 const FIRST_WORD = /^[A-Z][A-Z\d_]*(?= |$)/;
 
 /** ioredis gives this text to a command whose connection has ended. */

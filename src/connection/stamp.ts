@@ -10,11 +10,12 @@ export const MAX_RECORDED_BYTES = 1024 * 1024;
  * What a session covers. `DYNAMO PROBE` has this number.
  * - `NO_KEYS`: there are no sessions.
  * - `GROUP_KEYS`: the writes to the keys of groups leave records.
- * - `ALL_KEYS`: so do those to ordinary keys.
- * - `EVERYTHING`: a message can be published again without being heard twice, and a blocked client learns that it
- *   still waits. Every member must run 0.11.0 or later for that.
+ * - `EVERYTHING`: so do those to ordinary keys. A message can be published again without being heard twice, and a
+ *   blocked client learns that it still waits.
+ *
+ * Clients and other nodes read these numbers, so they can't change.
  */
-export const [NO_KEYS, GROUP_KEYS, ALL_KEYS, EVERYTHING] = [0, 1, 2, 3];
+export const [NO_KEYS, GROUP_KEYS, EVERYTHING] = [0, 1, 3];
 
 /** Returns the name by which a session's messages are known on all nodes. */
 export const sessionName = (tag: number, serial: number) => `${tag.toString(36)}.${serial.toString(36)}`;

@@ -52,9 +52,8 @@ function ofCertificates({ status, infos, settings }: StopFacts): StopReason[] {
   return status.nodes.filter((node) => node.member && hasExpired(node)).map(({ address }) => expiredAt(address));
 }
 
-/** Returns of how many partitions a node has keys to hand over. A node of 0.10.0 reports only its stray partitions. */
-export const owedPartitions = (info: Readonly<Record<string, string>>) =>
-  Number(info['partitions_owed'] ?? info['partitions_stray'] ?? 0);
+/** Returns of how many partitions a node has keys to hand over. */
+export const owedPartitions = (info: Readonly<Record<string, string>>) => Number(info['partitions_owed'] ?? 0);
 
 /** Returns the reasons why the node may not stop. The list is empty if it may. */
 export function reasonsNotToStop(facts: StopFacts): StopReason[] {

@@ -55,14 +55,6 @@ function cluster(words: Words): Masked {
   return (fits ? disabled : wrongArity)(`cluster|${subcommand}`);
 }
 
-/** Returns the mask of `SENTINEL`, which a node of 0.10.0 answers at its port for data. */
-function sentinel(words: Words): Masked {
-  let quoted = '';
-  for (let i = 1; i < words.length && quoted.length < QUOTED_BYTES; i++)
-    quoted += `'${words[i].slice(0, QUOTED_BYTES - quoted.length)}' `;
-  return malformed(`unknown command '${words[0]}'${quoted && `, with args beginning with: ${quoted}`}`);
-}
-
 const clusterOnly = (words: Words) => (words.length === 1 ? disabled : wrongArity)(words[0].toLowerCase());
 
 function rewriteInfo(reply: Buffer): Buffer {
@@ -98,7 +90,6 @@ export function masksFor(defaultUser: string | undefined): CircuitOptions['masks
     ['auth', login],
     ['hello', (words) => ({ ...login(words), rewrite: rewriteHello })],
     ['cluster', cluster],
-    ['sentinel', sentinel],
     ['readonly', clusterOnly],
     ['readwrite', clusterOnly],
     ['asking', clusterOnly],

@@ -555,9 +555,9 @@ test('versions: an old and a new node speak the older; two with none in common d
   await close(old, both, both2, late);
 });
 
-test('a node of 0.9.0 is refused whoever dials, and both logs say once how to upgrade', async () => {
+test('a node of 0.10.0 is refused whoever dials, and both logs say once how to upgrade', async () => {
   for (const oldDials of [true, false]) {
-    const old = await node(1, { versions: [10, 11] });
+    const old = await node(1, { versions: [11, 12] });
     const now = await node(2);
     if (oldDials) old.bus.dialer.want(now.address);
     else now.bus.dialer.want(old.address);
@@ -565,9 +565,9 @@ test('a node of 0.9.0 is refused whoever dials, and both logs say once how to up
     for (const [end, why] of [
       [
         now,
-        /versions 10 to 11, this node versions 12 to 13\. It runs a release older than 0\.10\.0\. Stop all such nodes and start them with this release, or first upgrade all nodes of all sites to 0\.10\.0/,
+        /versions 11 to 12, this node versions 13 to 14\. It runs a release older than 0\.11\.0\. Stop all such nodes and start them with this release, or first upgrade all nodes of all sites to 0\.11\.0/,
       ],
-      [old, /versions 12 to 13, this node versions 10 to 11\. Upgrade all nodes from one release to the next/],
+      [old, /versions 13 to 14, this node versions 11 to 12\. Upgrade all nodes from one release to the next/],
     ] as const) {
       assert.match(end.refusals[0], why);
       const warnings = end.log.lines.filter((l) => l.level === 'warn');
@@ -579,12 +579,12 @@ test('a node of 0.9.0 is refused whoever dials, and both logs say once how to up
   }
 });
 
-test('this build and 0.10.0 speak version 12', async () => {
-  const before = await node(1, { versions: [11, 12] });
+test('this build and 0.11.0 speak version 13', async () => {
+  const before = await node(1, { versions: [12, 13] });
   const now = await node(2);
   now.bus.dialer.want(before.address);
   await linked(now, before);
-  assert.deepEqual([now.bus.link(before.id)!.version, before.bus.link(now.id)!.version], [12, 12]);
+  assert.deepEqual([now.bus.link(before.id)!.version, before.bus.link(now.id)!.version], [13, 13]);
   await close(now, before);
 });
 

@@ -212,7 +212,7 @@ export const CHANGED = 53;
 /** Carries a Pub/Sub message that a forwarded command has published back to the node of the command's client. */
 export const PUBLISHES = 54;
 /**
- * Requests that a single node coordinate all keys, because many commands need keys of several coordinators
+ * Requests that a single node coordinate all keys, while other sites or search indexes need all nodes to agree
  * (`cluster/replication/single-coordinator`).
  */
 export const LEADS = 55;

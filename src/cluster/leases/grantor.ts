@@ -24,7 +24,6 @@ import {
   FLAG_BITS,
   GRANT_MS,
   GRANTED,
-  knowsSharing,
   type LeaseStats,
   type LeasesDeps,
   leaseTime,
@@ -96,7 +95,7 @@ export class LeaseGrantor {
     const number = r.u53();
     const age = r.u53();
     const flags = r.u8();
-    const isShared = knowsSharing(peer) && r.u8() === 1;
+    const isShared = r.u8() === 1;
     const pins = (flags & PINS) !== 0;
     const extraMs = 1000 * (flags >> FLAG_BITS);
     const places: KeyPlace[] = [];

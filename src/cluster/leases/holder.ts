@@ -26,7 +26,6 @@ import {
   DIFFERS,
   EQUAL,
   FLAG_BITS,
-  knowsSharing,
   type LeaseStats,
   type LeasesDeps,
   leaseTime,
@@ -145,7 +144,7 @@ export class LeaseHolder {
     w.u53(request.number);
     w.u53(request.age);
     w.u8((pins ? PINS : 0) | (request.plan.onlyIfSmall ? 0 : ANY_SIZE) | (extraSeconds << FLAG_BITS));
-    if (knowsSharing(peer)) w.u8(request.plan.isShared ? 1 : 0);
+    w.u8(request.plan.isShared ? 1 : 0);
     for (const place of places) {
       const { db, key, slot } = place;
       w.u8(db.index);

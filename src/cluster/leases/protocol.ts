@@ -4,8 +4,8 @@
  *
  * Each message begins with the u53 number of the holder's transaction. The rest is:
  *
- *     ASK_LEASE      u53 age, which a retry keeps; u8 flags; from `SHARING_VERSION` on, a u8 that is 1 for a shared
- *                    lease; for each key: u8 db, string key, the holder's context
+ *     ASK_LEASE      u53 age, which a retry keeps; u8 flags; a u8 that is 1 for a shared lease;
+ *                    for each key: u8 db, string key, the holder's context
  *     LEASE_GRANTED  u8 status; if granted, a u8 and the state or events for each key, and then a u8 encoding for each
  *     PINNED         u8 status
  *     RETURN         a u8 encoding for each key. Without them, it cancels a request that has no response yet
@@ -50,8 +50,6 @@ export const PINS = 1;
 export const ANY_SIZE = 2;
 /** The number of flag bits in ASK_LEASE. The higher bits of the byte hold `LeaseRequest.extraMs`, in seconds. */
 export const FLAG_BITS = 2;
-/** The first version of the bus with shared leases. An older grantor gives an exclusive one. */
-const SHARING_VERSION = 13;
 /** The status byte of LEASE_GRANTED and PINNED. */
 export const GRANTED = 0;
 export const REFUSED = 1;
@@ -109,8 +107,6 @@ export interface LeasesDeps {
 export function leaseTime({ peers, clock }: LeasesDeps): number {
   return peers.commandTime(clock.monotonic());
 }
-
-export const knowsSharing = ({ link }: Peer) => (link?.version ?? 0) >= SHARING_VERSION;
 
 /** Queues a message for the peer. Returns false if it could not be sent. */
 export function sendTo(deps: LeasesDeps, peer: Peer, kind: number, w: ByteWriter): boolean {

@@ -45,7 +45,6 @@ interface Deps {
   undecidedWritesOf: UndecidedWritesOf;
   /** Returns the other sites, which are opened after the cluster. */
   otherSites: () => OtherSites;
-  hasOlderMember: () => boolean;
   beforeFetch: () => void;
   isRegained: (place: KeyPlace) => boolean;
   /** Returns true if this node holds a hint for the key. */

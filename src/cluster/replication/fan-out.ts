@@ -32,7 +32,6 @@ interface Deps {
   replicator: Replicator;
   uncommitted: UncommittedWrites;
   otherSites: () => OtherSites;
-  hasOlderMember: () => boolean;
   readGrants: { readonly isBound: boolean };
 }
 
@@ -145,9 +144,9 @@ export class FanOut {
     return sent;
   }
 
-  /** A node of 0.10.0 may read a replica's record, and would take any reply in it for proven. */
+  /** Labels the reply of a spread command, because one replica's record does not prove that command. */
   private asSpread(request: RequestName): RequestName {
-    const isKept = request.reply.length > 0 && !this.deps.hasOlderMember();
+    const isKept = request.reply.length > 0;
     return { ...request, reply: isKept ? Buffer.concat([Buffer.of(SPREAD), request.reply]) : UNSURE, piggyback: null };
   }
 

@@ -39,17 +39,17 @@ function pair(state: { a: boolean; b: boolean; mustAgree: boolean }) {
   return { a, b, sent, pass };
 }
 
-test('a node that wants a lead says so once on each new link, and a peer keeps to its own directive', () => {
+test('where nodes need not agree, none asks for a lead, and each keeps to its own directive', () => {
   const { a, b, sent, pass } = pair({ a: true, b: false, mustAgree: false });
-  a.lead.askForLead(a.peer);
   pass(10);
-  assert.deepEqual([a.changes, b.changes, sent], [[true], [], [LEADS]]);
+  assert.deepEqual([a.changes, b.changes, sent], [[true], [], []]);
 });
 
 test('where all nodes must agree, a peer follows for as long as a node wants a lead', () => {
   const state = { a: true, b: false, mustAgree: true };
-  const { a, b, pass } = pair(state);
+  const { a, b, sent, pass } = pair(state);
   pass(10);
+  assert.deepEqual(sent, Array(10).fill(LEADS));
   assert.deepEqual([a.changes, b.changes], [[true], [true]]);
   state.a = false;
   pass(5);

@@ -12,7 +12,7 @@
  * as it does.
  */
 import { LEADS } from '../bus/messages.ts';
-import type { Peer, Peers } from '../bus/peers.ts';
+import type { Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
 
 /** The number of seconds for which a node follows another node's last LEADS message, if all nodes must agree. */
@@ -58,7 +58,8 @@ export class SingleCoordinator {
     this.secondEndsAt = now + 1000;
     if (this.following > 0) this.following--;
     this.applyMode();
-    if (this.mustAgree()) for (const peer of this.peers.byId.values()) this.askForLead(peer);
+    if (!this.mustAgree() || !this.wantsLead()) return;
+    for (const peer of this.peers.byId.values()) peer.link?.send(LEADS, NOTHING, 0, 0);
   }
 
   /** Updates `Ring.hasLead` from the directive, which may have changed, and from the requests for a lead. */
@@ -67,14 +68,6 @@ export class SingleCoordinator {
     if (hasLead === this.ring.hasLead) return;
     this.ring.hasLead = hasLead;
     this.onChange();
-  }
-
-  /**
-   * Sends LEADS if this node wants a lead. Every new link gets the message too, because a node of 0.10.0 with
-   * `cluster-coordinators auto` has no lead until it receives one.
-   */
-  askForLead(peer: Peer): void {
-    if (this.wantsLead()) peer.link?.send(LEADS, NOTHING, 0, 0);
   }
 
   /** Handles a LEADS message, with which a peer requests a single coordinator. */

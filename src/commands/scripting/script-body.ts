@@ -19,7 +19,7 @@ export const BODY = '|body';
 export const DB = 0;
 const SHA = 1;
 export const SEED = 2;
-// Argument 3 is the time at which the script arrived. No node reads it, but 0.10.0 expects `KEYS` behind it.
+// Argument 3 is the time at which the script arrived. No node reads it, but 0.11.0 expects `KEYS` behind it.
 export const KEYS = 4;
 export const FIRST_KEY = 5;
 

@@ -53,7 +53,6 @@ type ClusterView = Pick<
   | 'fanOut'
   | 'uncommitted'
   | 'replyCache'
-  | 'hasOlderMember'
   | 'readLease'
   | 'majorityKeys'
   | 'coldKeys'
@@ -161,7 +160,7 @@ export class Commit {
         )
       : NO_READS.reads;
     keysRead = checked ?? keysRead;
-    const listsKeys = stamp !== null && command.usesAnyKey && !runner.hasFlushed && !cluster.hasOlderMember;
+    const listsKeys = stamp !== null && command.usesAnyKey && !runner.hasFlushed;
     const earlier = listsKeys || overtakes ? { reads, written: listsKeys ? hashesOf(changes) : [] } : NO_READS;
     const recorded = stamp === null ? null : this.recordOf(stamp, reply, earlier);
     let request: RequestName | null = null;
@@ -218,8 +217,8 @@ export class Commit {
 
   /** Returns true if a read that is still under way may have used a key of this write. */
   private mayOvertake({ session }: Stamp, changes: UndoRecord | null): boolean {
-    const { uncommitted, hasOlderMember } = this.cluster;
-    if (changes === null || hasOlderMember) return false;
+    const { uncommitted } = this.cluster;
+    if (changes === null) return false;
     if (session?.hasReadAnyKey) {
       session.hasReadAnyKey = false;
       return true;
@@ -233,9 +232,9 @@ export class Commit {
    * Returns what the record of a session's write keeps: its reply, its messages and what it means for earlier reads.
    */
   private recordOf(stamp: Stamp, reply: Buffer, earlier: EarlierReads): Buffer {
-    const { runner, cluster } = this;
+    const { runner } = this;
     if (!stamp.keeps(reply.length) || runner.deferred !== null) return UNSURE;
-    const recorded = runner.publisher.hasPublished ? recordedReply(reply, runner.publisher.published, cluster) : reply;
+    const recorded = runner.publisher.hasPublished ? recordedReply(reply, runner.publisher.published) : reply;
     return withReads(recorded, earlier);
   }
 

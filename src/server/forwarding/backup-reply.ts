@@ -35,16 +35,8 @@ export function encodeBackupReply(reply: Buffer, messages: readonly Published[])
   return w.buf.subarray(0, w.pos);
 }
 
-/**
- * Returns what the record of a session's command keeps: its backup reply, with the messages that can be published again.
- * A member of 0.10.0 may have to read the record, and knows only plain replies.
- */
-export function recordedReply(
-  reply: Buffer,
-  messages: readonly Published[],
-  cluster: { hasOlderMember: boolean },
-): Buffer {
-  if (messages.length === 0 || cluster.hasOlderMember) return reply;
+/** Returns what the record of a session's command keeps: its reply, and the messages that can be published again. */
+export function recordedReply(reply: Buffer, messages: readonly Published[]): Buffer {
   return encodeBackupReply(
     reply,
     messages.filter(({ kind }) => kind === CHANNEL),

@@ -20,7 +20,7 @@ import {
 } from '../../cluster/replication/reply-cache.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Client } from '../../connection/client.ts';
-import { ALL_KEYS, EVERYTHING, NO_KEYS, recordedStamp, Session, type Stamp } from '../../connection/stamp.ts';
+import { EVERYTHING, NO_KEYS, recordedStamp, Session, type Stamp } from '../../connection/stamp.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Outcome, Runner, SessionGate, Standing, Ticket } from '../execution/runner.ts';
 import type { Holders } from './holders.ts';
@@ -221,8 +221,7 @@ export class Gateway implements SessionGate {
     const hasKeys =
       command.keyed && !command.local && (command.onlyKey > 0 || !!table.keyPositions(command.spec, argv)?.length);
     const isScript = command.usesAnyKey && command.group === 'scripting';
-    const isRecorded =
-      isLogged || session.coverage >= (hasKeys ? ALL_KEYS : isScript ? EVERYTHING : Number.POSITIVE_INFINITY);
+    const isRecorded = isLogged || ((hasKeys || isScript) && session.coverage === EVERYTHING);
     const isRepublished = command.name === 'publish' || command.name === 'republish';
     stamp.isCovered = isRecorded || isMixed;
     if (!command.mayReplicate || isLogged || (isRepublished && session.coverage === EVERYTHING)) return;

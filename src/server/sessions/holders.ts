@@ -4,7 +4,7 @@
  */
 import { hash32 } from '../../base/hash.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { ALL_KEYS, EVERYTHING, GROUP_KEYS, NO_KEYS } from '../../connection/stamp.ts';
+import { EVERYTHING, GROUP_KEYS, NO_KEYS } from '../../connection/stamp.ts';
 import type { Runner } from '../execution/runner.ts';
 
 type RunnerView = Pick<Runner, 'server' | 'keys' | 'clock'>;
@@ -29,8 +29,7 @@ export class Holders {
     const { cluster } = this;
     if (this.isAlone) return EVERYTHING;
     if (cluster!.ring.layout === null) return NO_KEYS;
-    if (this.ring.isReplicated && !cluster!.hasOlderMember) return EVERYTHING;
-    if (this.ring.isReplicated && cluster!.routes.writeMin() > 1) return ALL_KEYS;
+    if (this.ring.isReplicated) return EVERYTHING;
     return cluster!.groups.all.length > 0 ? GROUP_KEYS : NO_KEYS;
   }
 

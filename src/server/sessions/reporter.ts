@@ -129,7 +129,7 @@ export class Reporter {
         id: receipt.sequence,
         kind: isRider ? READ : FINAL,
         at: seenAt,
-        reply: recordedReply(Buffer.from(receipt.reply ?? '', 'latin1'), receipt.published, this.cluster!),
+        reply: recordedReply(Buffer.from(receipt.reply ?? '', 'latin1'), receipt.published),
       }),
     );
     return { completeSince: table.completeSince, records };

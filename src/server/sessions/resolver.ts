@@ -57,7 +57,7 @@ export class Resolver {
     const evidence: Evidence = {
       ...{ first, sentAt, gateway, coverage, members, owners, nodes, groups },
       completed: new Set(),
-      mayRepublish: coverage === EVERYTHING && owners.length > 1 && isRecent && !cluster!.hasOlderMember,
+      mayRepublish: coverage === EVERYTHING && owners.length > 1 && isRecent,
       groupNames: cluster?.groups.all.map(({ name }) => name) ?? [],
       isAlone: owners.length === 1 && tag === this.ownTag,
       groupOf: (key) => cluster?.groups.at(runner.keys.groups.slotOf(key))?.name ?? '',

@@ -18,7 +18,7 @@ import {
   TAKEN,
 } from '../../cluster/replication/reply-cache.ts';
 import { splitDeadline } from '../../commands/collections/undelivered-pops.ts';
-import { ALL_KEYS, EVERYTHING, markOf } from '../../connection/stamp.ts';
+import { EVERYTHING, markOf } from '../../connection/stamp.ts';
 import type { Verdict } from '../../services/context.ts';
 import { splitReads } from '../forwarding/backup-reply.ts';
 import type { Report } from './reporter.ts';
@@ -166,7 +166,7 @@ function wouldShow(unit: Unit, since: number, evidence: Evidence): boolean {
   const showsOrdinary = () =>
     owners.length === 1
       ? isAlone && isComplete(nodes.get(gateway))
-      : evidence.coverage >= ALL_KEYS && owners.every((id) => id === gateway || isComplete(nodes.get(id)));
+      : evidence.coverage === EVERYTHING && owners.every((id) => id === gateway || isComplete(nodes.get(id)));
   return [...placesOf(unit, evidence)].every((group) =>
     group === '' ? showsOrdinary() : isComplete(groups.get(group)),
   );

@@ -128,7 +128,7 @@ export class DeliveryAcks {
     if (to === undefined) return;
     const request = to.unacked.get(id);
     request?.gate.open();
-    if (request !== undefined && peer?.isOlder === false) this.deps.relay.onCopied(request.upTo);
+    if (request !== undefined && peer !== null) this.deps.relay.onCopied(request.upTo);
     to.unacked.delete(id);
     if (to.unacked.size === 0) to.isOverdue = false;
   }

@@ -94,13 +94,13 @@ export class MessageRelay {
     messages?.on(OLD_MESSAGES, (_, r) => this.onOldMessages(r));
   }
 
-  /** The linked peers that take batches. */
+  /** Returns the peers that have a link. */
   peers(): Peer[] {
     const all = this.deps.cluster?.peers;
     if (all !== undefined && all.epoch !== this.linked.epoch)
       this.linked = {
         epoch: all.epoch,
-        peers: [...all.byId.values()].filter(({ link, isOlder }) => link !== null && !isOlder),
+        peers: [...all.byId.values()].filter(({ link }) => link !== null),
       };
     return this.linked.peers;
   }
@@ -221,7 +221,7 @@ export class MessageRelay {
   /** Tells a peer what this node has, because its link is new. */
   onPeerBack(peer: Peer): void {
     this.seal();
-    if (!peer.isOlder) this.tell([peer]);
+    this.tell([peer]);
   }
 
   private tell(peers: Iterable<Peer>): void {

@@ -70,7 +70,6 @@ type ClusterView = Pick<
   | 'deadLinks'
   | 'startupGate'
   | 'sleep'
-  | 'hasOlderMember'
   | 'otherSites'
 >;
 
@@ -206,7 +205,7 @@ export class Channels {
       },
     }));
     const { give, monotonic } = deps;
-    this.resumption = new Resumption({ kept, relay, isOffered: () => !cluster?.hasOlderMember, give, monotonic });
+    this.resumption = new Resumption({ kept, relay, give, monotonic });
     const now = () => cluster!.peers.listeningTime(deps.monotonic());
     const { hold, wake } = deps;
     this.deliveryAcks =
@@ -361,11 +360,11 @@ export class Channels {
     else relay.pass(number);
     if (session?.coverage !== EVERYTHING || this.secondCopies[1].isAlone) relay.finalUpTo = number;
     const isForHere = !isRepeat && (this.clientCount > 0 || this.order.isHolding);
-    const isForOthers = cluster !== null && (cluster.hasOlderMember || this.sitePeers.size > 0);
-    if (isForHere || isForOthers) {
+    const isForSites = this.sitePeers.size > 0;
+    if (isForHere || isForSites) {
       const arrival = { origin: this.deps.nodeId, number, connection, channel, message, name };
       if (isForHere) this.receiveOwn(CHANNEL, arrival, source);
-      if (isForOthers) this.sendToSubscribers(CHANNEL, arrival);
+      if (isForSites) this.sendToSubscribers(CHANNEL, arrival);
     }
     if (!hasPeers || connection === NO_CONNECTION) return;
     if (session === null && this.audience(CHANNEL, channel) === 0) return;
@@ -425,7 +424,7 @@ export class Channels {
       if (peer.link === null || (isMarker ? !message.includes(peer.id) : heardBy(counts, kind, channel) === 0))
         continue;
       const isOtherSite = this.sitePeers.has(peer);
-      if (isOtherSite ? WINDOW_BYTES.isExceededBy(peer.link.pending()) : name !== undefined && !peer.isOlder) continue;
+      if (isOtherSite ? WINDOW_BYTES.isExceededBy(peer.link.pending()) : name !== undefined) continue;
       if (w === null) {
         if (name === undefined) this.relay.seal();
         w = this.w;

@@ -26,8 +26,6 @@ export type Coverage = 'OK' | 'GAP' | 'YOUNG';
 export interface ResumptionDeps {
   readonly kept: KeptMessages;
   readonly relay: MessageRelay;
-  /** Returns false if a member does not send its messages to all nodes. */
-  isOffered(): boolean;
   give(client: Client, bytes: Buffer): void;
   monotonic(): number;
 }
@@ -94,8 +92,7 @@ export class Resumption {
   }
 
   private tell(clients: Iterable<Client>): void {
-    const { kept, relay, isOffered, give } = this.deps;
-    if (!isOffered()) return;
+    const { kept, relay, give } = this.deps;
     relay.seal();
     const entries = [...kept.streams].map(([origin, { latest }]) => {
       const [firstWaiting = Number.POSITIVE_INFINITY] = this.waiting.get(origin) ?? [];
@@ -112,14 +109,13 @@ export class Resumption {
 
   /** Returns the kept messages beyond a position, and whether there were no others. */
   beyond(position: string): { messages: Iterable<Relayed>; coverage: Coverage } {
-    const { kept, relay, isOffered, monotonic } = this.deps;
+    const { kept, relay, monotonic } = this.deps;
     const heard = new Map<string, number>();
     for (const entry of position.split(' ')) {
       const [, origin, number] = /^(\w+)-(\d{1,16})$/.exec(entry) ?? [];
       if (origin === undefined) throw BAD_POSITION;
       heard.set(origin, Number(number));
     }
-    if (!isOffered()) return { messages: [], coverage: 'GAP' };
     relay.seal();
     const numbers = new Map([...kept.streams.keys()].map((origin) => [origin, heard.get(shortId(origin)) ?? 0]));
     const isComplete = [...kept.streams].every(([origin, { lost }]) => lost <= numbers.get(origin)!);
