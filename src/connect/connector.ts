@@ -37,11 +37,12 @@ export class CircuitConnector {
   /** The last circuit with state of the program, if it has closed and no other has taken that state over. */
   previous: Circuit | null = null;
   /**
-   * True from the start of a connection until it is ready, unless the program has asked for a fresh one. Meanwhile the
-   * circuit chooses the database, because ioredis loses track of it in an outage.
+   * True if a connection takes over the state of an earlier one, until the event `ready`. Meanwhile the circuit chooses
+   * the database, because ioredis loses track of it in an outage.
    */
-  isResuming = true;
-  private isFresh = false;
+  isResuming = false;
+  /** True if the next connection inherits from the present one, which has been ready and so may have state of the program. */
+  private passesOn = false;
   private stream: CircuitStream | null = null;
   private backend: Backend | null = null;
   private report: Report = () => {};
@@ -74,9 +75,8 @@ export class CircuitConnector {
       ...{ family, connectTimeout, keepAlive },
     };
     const ports = new NodePorts(dial);
-    // A circuit that has seen only a handshake has nothing to pass on.
-    if (this.stream?.circuit.life.hasBeenOpen && !this.isFresh) this.previous ??= this.stream.circuit;
-    this.isResuming = !this.isFresh;
+    if (this.passesOn) this.previous ??= this.stream!.circuit;
+    this.passesOn = this.isResuming = false;
     this.report = report;
     this.backend = backendFor(this.addresses, dial, loginOf(options.username, options.password));
     const circuit = new Circuit(
@@ -102,12 +102,14 @@ export class CircuitConnector {
 
   /** Lets the next connection inherit nothing of the last one. */
   startAfresh(): void {
-    this.isFresh = true;
+    this.passesOn = false;
     this.previous = null;
   }
 
-  onReady(): void {
-    this.isResuming = this.isFresh = false;
+  /** Notes that ioredis has finished its handshake. Returns `isResuming`. */
+  onReady(): boolean {
+    this.passesOn = true;
+    return (this.isResuming = this.previous !== null);
   }
 
   /**

@@ -2,6 +2,7 @@
  * The client that `connect` returns: the project's own ioredis, 5 or 6, on a circuit. It overrides only methods that
  * ioredis declares, because a project gets the newest ioredis of our range.
  */
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { createHash } from 'node:crypto';
 import { type ChainableCommander, type Command, Redis } from 'ioredis';
 import { readHosts, refuseOtherWays } from './addresses.ts';
@@ -16,10 +17,17 @@ const ignore = () => {};
 /** Marks a command that has been here before. ioredis sends the commands of its queues through `sendCommand` again. */
 const SEEN = Symbol('seen');
 
+/**
+ * Holds the connector of the client whose ready handler runs. ioredis begins that handler by setting `status`, and makes
+ * up `SELECT`s in it. The program's promise callbacks can run between the handler and the event `ready`, but they have
+ * their own asynchronous context.
+ */
+const readyHandler = new AsyncLocalStorage<CircuitConnector | undefined>();
+
 /** Only these members are typed, because the subclass gives some of them wider signatures than ioredis declares. */
 const Base = Redis as unknown as new (
   options: Options,
-) => Pick<Redis, 'options' | 'status'> & {
+) => Pick<Redis, 'options'> & {
   connect(...args: unknown[]): Promise<void>;
   emit(event: string, ...args: unknown[]): boolean;
   sendCommand(command: Command, ...rest: unknown[]): Promise<unknown>;
@@ -50,6 +58,8 @@ class GrammeRedis extends Base {
   private grammeReconnectsOnError = false;
   /** The program's own `reconnectOnError`. */
   private readonly grammeAskedReconnect: Options['reconnectOnError'];
+  /** The constructor of ioredis sets it, so it must have no initializer. */
+  declare private grammeStatus: Redis['status'];
 
   constructor(options: Options) {
     const { reconnectOnError: asked, scripts } = options;
@@ -65,8 +75,21 @@ class GrammeRedis extends Base {
     this.grammeAskedReconnect = asked;
     this.grammeConnector = connectors.get(this.options)!;
     this.grammeConnector.client = this as unknown as Redis;
+    // A class field of ioredis would hide the accessor.
+    const { status } = this;
+    Reflect.deleteProperty(this, 'status');
+    this.status = status;
     if (options.enableAutoPipelining) Object.setPrototypeOf(this, AUTO_PIPELINED);
     for (const [name, definition] of Object.entries(scripts ?? {})) this.defineCommand(name, definition);
+  }
+
+  get status(): Redis['status'] {
+    return this.grammeStatus;
+  }
+
+  set status(status: Redis['status']) {
+    this.grammeStatus = status;
+    if (status === 'ready' && this.grammeConnector.onReady()) readyHandler.enterWith(this.grammeConnector);
   }
 
   /** Gives errors their `code`, and keeps a command that nobody awaits from ending the process after a failure. */
@@ -75,8 +98,8 @@ class GrammeRedis extends Base {
     command[SEEN] = true;
     const { reject } = command;
     const connector = this.grammeConnector;
-    // Before it emits `ready`, ioredis selects the databases that it believes its waiting commands to be in.
-    if (connector.isResuming && this.status === 'ready' && command.name === 'select') {
+    // After an outage, ioredis selects the databases that it believes its waiting commands to be in.
+    if (connector.isResuming && command.name === 'select' && readyHandler.getStore() === connector) {
       command.resolve(Buffer.from('OK'));
       return command.promise;
     }
@@ -94,8 +117,9 @@ class GrammeRedis extends Base {
   }
 
   override emit(event: string, ...args: unknown[]): boolean {
-    if (event === 'ready') this.grammeConnector.onReady();
-    return super.emit(event, ...args);
+    if (event === 'ready') this.grammeConnector.isResuming = false;
+    if (readyHandler.getStore() === undefined) return super.emit(event, ...args);
+    return readyHandler.run(undefined, () => super.emit(event, ...args));
   }
 
   override connect(...args: unknown[]): Promise<void> {

@@ -61,11 +61,6 @@ export class Settings {
     return this.subscribedBytes + this.lineBytes + (this.transaction?.queued ? this.transaction.queuedBytes : 0);
   }
 
-  /** The fields that the program has set with `CLIENT SETINFO`. */
-  get libraryFields(): string[] {
-    return [...this.lines].filter(([key]) => key.startsWith('client|setinfo')).map(([, words]) => words[2]);
-  }
-
   /**
    * Takes over the settings of a circuit that has closed, and returns the commands that give them to the present
    * upstream connection, each with its name. The settings count at once, so that they also outlast a second outage.
@@ -74,6 +69,8 @@ export class Settings {
     const commands: [string, Words][] = [];
     if (old.watch !== 'none') this.watch = 'lost';
     if (old.given !== null && old.given !== 'options') commands.push(['auth', ['AUTH', ...(this.given = old.given)]]);
+    // The new handshake may have selected a database that the program has asked for only since.
+    if (!old.lines.has('select') && this.lines.delete('select')) commands.push(['select', ['SELECT', '0']]);
     for (const [key, words] of old.lines) {
       if (words.join(' ') !== this.lines.get(key)?.join(' ')) commands.push([key.split(' ')[0], words]);
       this.lines.set(key, words);
