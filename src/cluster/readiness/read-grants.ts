@@ -17,8 +17,11 @@ import { ASK_READ_LEASE, READ_LEASE, READ_LEASE_REVOKED, REVOKE_READ_LEASE } fro
 import type { Peer } from '../bus/peers.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
 
-/** The length of a grant in ms. It is the longest that a write waits for a lead that has failed. */
-export const GRANT_MS = 110;
+/**
+ * The length of a grant in ms. It is the longest that a write waits for a lead that has failed. It outlasts the lead's
+ * `READ_LEASE_MS` even if chrony slews the two nodes' clocks in opposite directions, each by its limit of a twelfth.
+ */
+export const GRANT_MS = 120;
 /** A node grants nothing for this many ms after a foreign write, so that the lead need not vouch again and again. */
 export const QUIET_MS = 1000;
 

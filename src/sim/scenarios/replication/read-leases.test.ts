@@ -2,6 +2,7 @@
 /** When the lead answers reads alone, and that no way of writing makes such a read stale. */
 import assert from 'node:assert/strict';
 import { GRANT_MS } from '../../../cluster/readiness/read-grants.ts';
+import { READ_LEASE_MS } from '../../../cluster/readiness/read-lease.ts';
 import { problemsOf } from '../../checkers/verdict.ts';
 import { type ClusterOptions, type Machine, SimCluster } from '../../cluster.ts';
 import { longTest, releaseTest, test } from '../../effort.ts';
@@ -158,6 +159,11 @@ for (const [name, settings] of [
       assert.equal(await s.call(s.lead, 'GET k'), null);
     });
   });
+
+test('a grant outlasts its read lease when chrony slews the two clocks apart at its highest rate', () => {
+  const slew = 1 / 12;
+  assert.ok(GRANT_MS / (1 + slew) > READ_LEASE_MS / (1 - slew));
+});
 
 longTest('a machine that was suspended goes by its wall clock', () => {
   const s = new LeaseScene(DURABLE);
