@@ -171,6 +171,13 @@ export function copyOf(src: Uint8Array, start: number, end: number): Buffer {
   return copy;
 }
 
+/** Returns a copy of src[start, end) that may be kept for long. One from `copyOf` keeps a block of Node's pool alive. */
+export function lastingCopyOf(src: Uint8Array, start: number, end: number): Buffer {
+  const copy = Buffer.allocUnsafeSlow(end - start);
+  copyBytes(copy, 0, src, start, end);
+  return copy;
+}
+
 /** Below zero when a[aStart, aEnd) sorts before b[bStart, bEnd), and 0 when both are the same. */
 export function compareBytes(
   a: Uint8Array,

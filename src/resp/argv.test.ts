@@ -33,3 +33,10 @@ test('the slot of an argument is that of its key', () => {
   const argv = Argv.from(['GET', 'a{user}b', 'c{user}', 'user']);
   for (const i of [1, 2, 3]) assert.equal(argv.slot(i, NO_GROUPS), slotOf('user'));
 });
+
+test('a copy keeps no memory alive but its own bytes', () => {
+  for (const bytes of [1, 100, 10_000]) {
+    const { buf } = Argv.from(['BLPOP', 'k'.repeat(bytes), '0']).copy();
+    assert.equal(buf.buffer.byteLength, buf.length);
+  }
+});
