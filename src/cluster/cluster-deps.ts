@@ -18,6 +18,8 @@ export interface ClusterOptions extends MembershipOptions, RouteOptions, Secrets
   wantsLead: () => boolean;
   /** Returns the delay between a key's expiry time and its removal while there are other members, in ms. */
   expireSettle: () => number;
+  /** Returns true if the operator has chosen `expire-settle`. */
+  isSettleGiven: () => boolean;
   /** Returns how long the removal of an expired key waits for an unreachable member, in ms. */
   expireWait: () => number;
   seeds: readonly string[];

@@ -65,12 +65,16 @@ function runOnCommit(effects: readonly (() => void)[] | null): (isCommitted: boo
 /** Which keys this node may remove by itself. They hold only once the cluster knows of its other sites. */
 export function removalRulesOf(store: Store, cluster: ClusterView): RemovalRules {
   const { locks, status, peers, replicator, options } = cluster;
+  const settleMs = () => (status.isAlone && !cluster.otherSites.mayExist ? 0 : options.expireSettle());
   return {
     mayRemove: (slot) => {
       if (store.keys.isLogged(slot)) return cluster.groups.at(slot)?.isServing ?? false;
       return store.timestamping.hasBegun && locks.isFree(slot) && status.mayRemove(store.keys.partitionOf(slot));
     },
-    settleMs: () => (status.isAlone && !cluster.otherSites.mayExist ? 0 : options.expireSettle()),
+    settleMs,
+    // With a minimum of two copies, a node that is cut off can't prolong a TTL.
+    announceMs: () =>
+      options.writeMin() > 1 && !cluster.otherSites.mayExist && !options.isSettleGiven() ? 0 : settleMs(),
     sitesHeardUpTo: (slot) => cluster.otherSites.expiresUpTo(store.keys.partitionOf(slot)),
     membersHeardUpTo: (slot) => cluster.contact.expiresUpTo(store.keys.partitionOf(slot)),
     leads: (slot) => cluster.contact.leads(store.keys.partitionOf(slot)),

@@ -239,7 +239,7 @@ export const SECTIONS: Record<string, Row[]> = {
       '5',
       'run',
       size,
-      'Seconds between the expiry of a key and its removal in a cluster. Clients never see an expired key. A node without peers removes it at once.',
+      'Seconds between the expiry of a key and its removal in a cluster. Clients never see an expired key. A node without peers removes it at once. The event `expired` waits as long, except in a cluster without sites that has a `write-min-nodes` of 2 or more and does not set this directive.',
     ],
     [
       'expire-wait',

@@ -61,6 +61,8 @@ export const RECHECKS_PER_SECOND = 50_000;
  * Between two passes over the rows on disk, expiry waits `PASS_MS`, or `PASS_REST` times as long as the last pass took.
  */
 const PASS_MS = 1000;
+/** The wait is this many ms while keyspace events are on, so that `expired` comes within a second. */
+const ANNOUNCING_PASS_MS = 500;
 const PASS_REST = 4;
 /** When removal has had due keys for this many ms without a break, it gets the scheduler's highest urgency. */
 const BEHIND_MS = 1000;
@@ -358,15 +360,18 @@ export class Expiry {
    * Pages through the rows whose expiry time has passed, and loads and checks the keys that this node must remove. The
    * other rows are deleted by the first checkpoint after their coordinators have removed the keys.
    *
-   * An expired key that still waits for `expire-settle` is not loaded, but is invalidated in client-side caches. Each
-   * pass repeats that, because a row shows only its earliest expiry time, and further hash fields may have expired.
+   * An expired key that still waits for `expire-settle` is loaded only to be announced, but is invalidated in
+   * client-side caches. Each pass repeats that, because a row shows only its earliest expiry time, and further hash
+   * fields may have expired.
    */
   private async loadDueRows(): Promise<void> {
     const { keys } = this;
     this.nextPassMs = Number.POSITIVE_INFINITY;
     const began = this.clock.monotonic();
     try {
-      const until = this.clock.now() - keys.removalRules.settleMs();
+      const delayMs = keys.listener.notify === null ? keys.removalRules.settleMs() : keys.removalRules.announceMs();
+      const until = this.clock.now() - delayMs;
+      const settledUpTo = this.clock.now() - keys.removalRules.settleMs();
       const readsUpTo = keys.listener.onKeyChanged === null ? until : this.clock.now();
       let after: DueRow | null = null;
       while (this.mayGoOn && !this.keyCache.isAllResident) {
@@ -377,10 +382,8 @@ export class Expiry {
           const db = keys.databases[index];
           const slot = slotOfPosition(pos);
           const shard = keys.shard(db, slot);
-          if (deadline > until) {
-            if (!shard.has(key)) keys.listener.onKeyChanged?.(index, key);
-            continue;
-          }
+          if (deadline > settledUpTo && !shard.has(key)) keys.listener.onKeyChanged?.(index, key);
+          if (deadline > until) continue;
           const isNewer = keys.listener.notify !== null && deadline > this.announcedUpTo;
           const usual = isNewer ? keys.removals.expiredUpTo(slot) : keys.removals.removableUpTo(slot);
           const upTo = keys.isLogged(slot) ? keys.time.certainUpTo() : usual;
@@ -405,7 +408,8 @@ export class Expiry {
         this.log.warn({ error: String(error) }, 'expired keys on disk could not be removed; this will be retried');
     }
     const now = this.clock.monotonic();
-    this.nextPassMs = now + Math.max(PASS_MS, (now - began) * PASS_REST);
+    const leastMs = keys.listener.notify === null ? PASS_MS : ANNOUNCING_PASS_MS;
+    this.nextPassMs = now + Math.max(leastMs, (now - began) * PASS_REST);
   }
 
   /** Estimates the average remaining TTL of a database's expiring keys, in ms, from a sample of keys in memory. */

@@ -47,6 +47,8 @@ import {
 
 /** The metadata key under which the node stores the settings. */
 const META_KEY = 'settings';
+/** How `SettingEntry.by` begins for a value that a node has taken from its files. */
+const BY_FILES = 'the configuration of ';
 const OVERRULED = "the cluster's settings override the values in this node's configuration: see DYNAMO SETTINGS";
 const PASSWORD_KEPT =
   'this node has no password line any more, but the cluster keeps its password. To remove it, write: requirepass ""';
@@ -165,6 +167,15 @@ export class Settings {
     return this.isJoining;
   }
 
+  /** Returns true if a directive does not merely have its default, because a file or a command has set it. */
+  isGiven(directive: string): boolean {
+    const { config } = this.deps;
+    const entry = this.all.get(directive);
+    // An entry from a file may also stand for a line that has been deleted.
+    const isCommanded = entry !== undefined && !entry.by.startsWith(BY_FILES);
+    return isCommanded || config.isGiven(directive) || !config.isDefault(directive);
+  }
+
   private get nodeLabel(): string {
     return `node ${this.deps.store.identity.nodeId.slice(0, 8)}`;
   }
@@ -210,7 +221,7 @@ export class Settings {
    * @param previousLines the line hashes of the last start; null at the first start
    */
   private mergeFiles(previousLines: Lines | null): void {
-    const by = `the configuration of ${this.nodeLabel}`;
+    const by = BY_FILES + this.nodeLabel;
     // The stored settings are not applied yet, so the values in use are those of the files.
     const fileValues = this.valuesInUse();
     const { lines } = this;

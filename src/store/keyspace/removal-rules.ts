@@ -11,6 +11,8 @@ export interface RemovalRules {
   mayRemove(slot: number): boolean;
   /** Returns the grace period in ms between a key's expiry time and its removal. */
   settleMs(): number;
+  /** Returns the time in ms between a key's expiry time and its event `expired`. It is at most `settleMs`. */
+  announceMs(): number;
   /**
    * Returns the time up to which this node has received the other sites' writes to the slot. A key that expired later
    * is hidden but not removed, because another site may have extended its TTL.
@@ -44,6 +46,7 @@ export interface RemovalRules {
 export const ALONE: RemovalRules = {
   mayRemove: () => true,
   settleMs: () => 0,
+  announceMs: () => 0,
   sitesHeardUpTo: () => Number.POSITIVE_INFINITY,
   membersHeardUpTo: () => Number.POSITIVE_INFINITY,
   leads: () => true,

@@ -21,12 +21,17 @@ export class Removals {
 
   /**
    * Returns the time up to which this slot's expiry times are final. A key that expired by then is announced to
-   * listeners as expired. The time lags behind the clock, because a write that extends a TTL may still be in flight.
+   * listeners as expired. The time lags behind the clock if a write that extends a TTL may still be in flight.
    */
   expiredUpTo(slot: number): number {
+    return this.passedUpTo(slot) - this.keys.removalRules.announceMs();
+  }
+
+  /** Returns the time that has certainly passed, and up to which the other sites' writes to the slot have arrived. */
+  private passedUpTo(slot: number): number {
     const { removalRules, journal } = this.keys;
     const heard = journal.isShortOfSpace ? Number.POSITIVE_INFINITY : removalRules.sitesHeardUpTo(slot);
-    return Math.min(this.keys.scope.now, this.keys.time.certainUpTo(), heard) - removalRules.settleMs();
+    return Math.min(this.keys.scope.now, this.keys.time.certainUpTo(), heard);
   }
 
   /**
@@ -35,7 +40,7 @@ export class Removals {
    * members.
    */
   removableUpTo(slot: number): number {
-    const expired = this.expiredUpTo(slot);
+    const expired = this.passedUpTo(slot) - this.keys.removalRules.settleMs();
     return this.keys.journal.isShortOfSpace
       ? expired
       : Math.min(expired, this.keys.removalRules.membersHeardUpTo(slot));
