@@ -5,7 +5,8 @@
  * A client is recorded as a reader before the key is read, and an invalidation is sent after all replies that the
  * client has been given so far. So if a write races with a read, the invalidation arrives after the value, and the
  * client discards the value. The invalidation also removes the client as a reader, until it reads the key again. Reads
- * of a client in broadcasting mode are not recorded: it gets an invalidation for every key with one of its prefixes.
+ * of a client in broadcasting mode are not recorded: it gets an invalidation for every key with one of its prefixes
+ * that its user may read.
  *
  * `server/execution/tracked-reads.ts` determines which keys a command reads. `invalidation.ts` reports the changes made
  * on other nodes.
@@ -16,9 +17,11 @@ import { outOfMemory } from '../../base/errors.ts';
 import { pushAt } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Config } from '../../config/config.ts';
+import { READ } from '../../connection/acl-rules.ts';
 import type { Client } from '../../connection/client.ts';
 import type { ConnectionMemory } from '../../connection/connection-memory.ts';
 import type { TrackingState } from '../../connection/tracking-state.ts';
+import type { User } from '../../connection/user.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { Invalidation, type InvalidationDeps } from './invalidation.ts';
 import { bytesOfPrefixes, Prefixes } from './prefixes.ts';
@@ -230,7 +233,8 @@ export class Tracking {
     // A blocked command has written nothing yet. Its client gets the invalidation when the write happens.
     if (!isToldWithReply(client.tracking!) || client.suspension.isBlocked) return;
     const { prefixes } = client.tracking!;
-    const isWatched = (key: string) => this.prefixes.of(key).some((prefix) => prefixes!.has(prefix));
+    const isWatched = (key: string) =>
+      mayRead(client.user, key) && this.prefixes.of(key).some((prefix) => prefixes!.has(prefix));
     const known = [...new Set(keys)].filter(prefixes === null ? (key) => this.hasRead(client, key) : isWatched);
     if (known.length > 0) this.give(client, known);
     // A command that is still waiting may run much later, and other clients may change the keys meanwhile. Its client
@@ -328,8 +332,12 @@ export class Tracking {
     for (const change of all) for (const prefix of this.prefixes.of(change[0])) pushAt(byPrefix, prefix, change);
     for (const prefix of [...byPrefix.keys()].sort()) {
       const changed = byPrefix.get(prefix)!;
+      const byUser = new Map<User | null, typeof all>();
       for (const client of this.prefixes.clientsOf(prefix)) {
-        const keys = changed.filter(([, spared]) => spared !== client).map(([key]) => key);
+        const readable = byUser.getOrInsertComputed(client.user, (user) =>
+          changed.filter(([key]) => mayRead(user, key)),
+        );
+        const keys = readable.filter(([, spared]) => spared !== client).map(([key]) => key);
         if (keys.length > 0) this.give(client, keys);
       }
     }
@@ -386,6 +394,8 @@ export class Tracking {
     });
   }
 }
+
+const mayRead = (user: User | null, key: string) => user?.selectors.some((s) => s.mayUse(key, READ)) ?? true;
 
 function hasCommandInFlight(client: Client): boolean {
   return client.output.placeholders > 0 || client.suspension.blockId !== 0;
