@@ -102,7 +102,7 @@ export const CORNERS: Topics = {
   'Blocking commands and streams': [
     '`BLPOP` and similar commands serve the client that has waited longest, whichever node it is connected to. If that node dies while the client waits, no element has been taken.',
     'If the client of `BLPOP`, `BRPOP`, `BLMPOP`, `BZPOPMIN`, `BZPOPMAX` or `BZMPOP` disconnects after its pop and before its reply is ready, the elements are put back, and the rest of its pipeline does not run. The elements of several such clients may change their order. A key that the pop had emptied then comes back with its TTL. If that write is refused, the elements are lost, as they can be in Redis, and the node logs a warning.',
-    'A waiting client is served soon after the write, so a command directly behind that write may take the element first. On a single node the waiting client comes first, as in Redis.',
+    'On a single server and in a cluster with a lead, a waiting client is served before the next command on its key, as in Redis. If the client is at another node than the lead, that command waits for a round trip, and for at most 250 ms. A reader of a stream at such a node loses its precedence for a moment after it has found nothing. Without a lead, a command directly behind the write may take the element first.',
     'The sequence numbers that `XADD` generates, for `*` and for an id such as `123-*`, have gaps and need not begin at 0, so that the two sides of a network partition create different ids.',
   ],
   'Pub/sub': [
@@ -112,7 +112,8 @@ export const CORNERS: Topics = {
   'Client-side caching': [
     'A client with `CLIENT TRACKING` gets an invalidation one network delay after a change. Its next read returns the new value or a later one. If the client has read the new value during that delay, the invalidation costs it one more read.',
     'If a read races with a write, the invalidation arrives after the old value. The invalidation for a write of the client itself arrives with the reply.',
-    'An expiry is announced within half a second, and again when the key is removed. For a key that is only on disk it takes about a second, or longer while many such keys expire, and is repeated each second during `expire-settle`.',
+    'With `BCAST`, a client is told only of the keys that its user may read.',
+    'An expiry is announced within half a second, and again when the key is removed. For a key that is only on disk it takes about a second, or longer while many such keys expire, and is repeated during `expire-settle`.',
     'A change may be announced more than once, and a key that moves to another node may be announced without a change. With more nodes than replicas, a client may be notified of its own write despite `NOLOOP`.',
     'For a script that runs on another node, only the keys that it names are tracked. They are invalidated with the reply, unless the script is called with `EVAL_RO`, `EVALSHA_RO` or `FCALL_RO`, or is an `EVAL` script with the flag `no-writes`.',
     '`REDIRECT` accepts only a client of the same node, and none at `sentinel-port`.',

@@ -326,6 +326,8 @@ export class ClientRouting {
   needsQuorumRead = false;
   /** True if a read must go to the coordinator, even if this node is a replica. */
   readsAtCoordinator = false;
+  /** When the connection last sent a command that may wake a blocked client, in ms since 1970. */
+  pushedAt = Number.NEGATIVE_INFINITY;
   /** True if the command must not be forwarded, and so acquires leases on the keys of other nodes. */
   mustRunHere = false;
   /** True for an `EXEC` that must run here because it has a command about its connection or its node. */
@@ -348,7 +350,7 @@ export type Origin = 'connection' | 'internal' | 'forwarded';
 
 export class Client {
   /** The id that commands show and accept. In a cluster it is unique among all nodes, and needs more than 32 bits. */
-  readonly id: number;
+  id: number;
   /** The connection's number in this process, from 1. Forwarded commands and a group's receipts carry it in 32 bits. */
   readonly serial: number;
   readonly connection: Connection;
@@ -373,7 +375,7 @@ export class Client {
   /** True if the user may do everything, so that ACL checks are skipped. `Users` keeps this up to date. */
   hasAllRights = true;
   /** The wall-clock times, in ms, at which the client connected and at which it last sent or received data. */
-  readonly createdMs: number;
+  createdMs: number;
   lastMs: number;
   /** Name of the last command, with its subcommand (`client|list`). */
   lastCommand = '';
@@ -438,6 +440,15 @@ export class Client {
     this.state = new ConnectionState(connection);
     this.createdMs = now;
     this.lastMs = now;
+  }
+
+  /** Takes a new id, and forgets what `RESET` leaves of the program that has used the connection. */
+  renew(id: number, now: number): void {
+    this.id = id;
+    this.createdMs = now;
+    this.calls = this.netIn = this.netOut = 0;
+    this.isTool = this.hasReadDatabases = false;
+    this.routing.written = new WrittenPartitions();
   }
 
   /** True once the node has forgotten the client. A command asks `presence` instead. */

@@ -154,6 +154,8 @@ export interface Server extends Meters, BasicPorts {
   readonly startedMs: number;
   /** Closes a client; with `afterReply`, when everything written has been sent. */
   closeClient(client: Client, afterReply: boolean): void;
+  /** Gives a reset connection a new identity. Returns false if a new connection would be refused, and then ends it. */
+  renewClient(client: Client): boolean;
   /** Writes bytes to a client outside of a command (pushes, MONITOR lines). */
   push(client: Client, write: (out: ReplyWriter) => void): void;
   /** Runs a command wherever its keys are, and returns its reply. */

@@ -1,8 +1,9 @@
-/** Implements the subcommands of `DYNAMO` by which a client goes on after it has lost its connection. */
+/** Implements the subcommands of `DYNAMO` by which a client goes on after it has lost its connection, or takes one over. */
 import { NOT_AN_INTEGER, RESERVED_CHANNEL, ReplyError } from '../../base/errors.ts';
 import { markOf } from '../../connection/stamp.ts';
 import { CHANNEL, PROGRAM_WRITES } from '../../connection/subscriptions.ts';
 import { Argv } from '../../resp/argv.ts';
+import { resetConnection } from '../connection/connection.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { refusalOf, rightsOf } from '../core/permission.ts';
@@ -54,7 +55,25 @@ function resume({ argv, client, server, out }: CommandContext): void {
   server.channels.resume(client, argv.str(2), (coverage) => out.simple(coverage));
 }
 
+function newClient(c: CommandContext): void {
+  const { client, server } = c;
+  resetConnection(c);
+  for (const field of ['libName', 'libVersion'] as const)
+    client[field] = server.connectionMemory.rename(client, client[field], '');
+  if (server.renewClient(client)) server.push(client, (out) => out.ok());
+}
+
 export const sessionSubcommands: CommandSpec[] = [
+  dynamoCommand({
+    name: 'newclient',
+    since: '0.12.0',
+    arity: 2,
+    flags: [...FLAGS, 'no_auth', 'fast'],
+    categories: ['connection'],
+    summary:
+      'Treats the connection as one that has just been accepted, with a new id, so that a proxy can use it again.',
+    handler: newClient,
+  }),
   dynamoCommand({
     name: 'republish',
     since: '0.11.0',

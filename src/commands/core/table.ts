@@ -35,6 +35,8 @@ function partsOf({ tips = [], keys = [] }: CommandSpec): Joined | null {
  * memory usage or other keys.
  */
 const COORDINATED = new Set<CommandSpec['group']>(['dynamo', 'server', 'scripting']);
+/** The groups of commands that can fill a key on which a client may block. */
+const WAKING = new Set(['list', 'sorted-set', 'geo', 'stream', 'generic']);
 
 /** A call with more arguments than this may be slow, even if its command is usually fast. */
 const MANY_ARGUMENTS = 16;
@@ -102,6 +104,8 @@ export class Command implements RuledCommand {
   readonly channels: Channels | null;
   /** True if the command may block until its keys get new items. */
   readonly blocks: boolean;
+  /** True if the command may add the items for which a client is blocked. */
+  readonly mayWake: boolean;
   /** True if the command waits for all earlier commands of its connection (`CommandSpec.follows`). */
   readonly follows: boolean;
   /** True for a script or transaction, which may use keys that it has not named. */
@@ -166,6 +170,7 @@ export class Command implements RuledCommand {
     this.keyed = spec.getKeys !== undefined || (spec.keys?.some((k) => !k.flags.includes('not_key')) ?? false);
     this.channels = spec.channels ?? null;
     this.blocks = spec.blocks !== undefined;
+    this.mayWake = this.write && !spec.deletes && (WAKING.has(spec.group) || spec.withKeys !== undefined);
     this.follows = spec.follows ?? false;
     this.usesAnyKey = spec.withKeys !== undefined;
     this.publishes = this.usesAnyKey || (has('pubsub') && has('may_replicate'));

@@ -59,9 +59,9 @@ export class Closer {
    * program.
    */
   private spare(upstream: UpstreamConnection): void {
-    const { backend, queue, tracking, settings } = this.circuit;
+    const { backend, queue, tracking } = this.circuit;
     if (backend.pool === null || queue.sentCount > 0 || tracking.isReceiver || !upstream.isReusable) return;
-    backend.pool.add(upstream.host, upstream.release(), settings);
+    backend.pool.add(upstream.host, upstream.release());
   }
 
   private leaveNodes(): void {

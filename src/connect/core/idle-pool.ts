@@ -1,11 +1,13 @@
 /**
  * Keeps the sockets that short connections have left, so that the next ones need no handshake. A socket serves another
- * program only after its node has confirmed a `RESET`, and has sent nothing else.
+ * program only after its node has confirmed `DYNAMO NEWCLIENT`, and has sent nothing else.
+ *
+ * That command is sent twice. The first ends the former program's login and id at once. The second goes ahead of the next
+ * program's commands, so that the node admits that program by the passwords and users that it has by then.
  */
 import type { Host } from '../health/host.ts';
 import type { Ports, Timer } from '../wire/ports.ts';
 import { encode } from '../wire/values.ts';
-import type { Settings } from './settings.ts';
 import type { Channel } from './upstream-connection.ts';
 
 /** The pool holds this many sockets, each for this many ms. */
@@ -13,6 +15,8 @@ export const MAX_IDLE_SOCKETS = 128;
 export const IDLE_MS = 10_000;
 
 const RESET = encode(['RESET']);
+const NEW_CLIENT = encode(['DYNAMO', 'NEWCLIENT']);
+const OK = '+OK\r\n';
 
 interface Idle {
   readonly host: Host;
@@ -36,18 +40,16 @@ export class IdlePool {
     return this.all.length;
   }
 
-  /** @param settings those of the program that has used the socket */
-  add(host: Host, channel: Channel, settings: Settings): void {
-    // `RESET` leaves the name and the version of the program's library.
-    const requests = settings.libraryFields.map((field) => encode(['CLIENT', 'SETINFO', field, '']));
-    const idle = { host, channel, since: this.ports.now(), expected: `${'+OK\r\n'.repeat(requests.length)}+RESET\r\n` };
+  add(host: Host, channel: Channel): void {
+    // Only `RESET` also runs within a transaction, and for a subscriber.
+    const idle = { host, channel, since: this.ports.now(), expected: `+RESET\r\n${OK}` };
     const onData = (chunk: Buffer) => {
       const isExpected = chunk.length <= idle.expected.length && idle.expected.startsWith(chunk.toString('latin1'));
       if (isExpected) idle.expected = idle.expected.slice(chunk.length);
       else this.drop(idle);
     };
     channel.handler = { onOpen() {}, onData, onClose: () => this.drop(idle) };
-    channel.socket.write([...requests, RESET]);
+    channel.socket.write([RESET, NEW_CLIENT]);
     if (this.all.push(idle) > MAX_IDLE_SOCKETS) this.drop(this.all[0]);
     this.timer ??= this.ports.after(IDLE_MS, () => this.expire());
   }
@@ -58,7 +60,11 @@ export class IdlePool {
   take(host: Host): Channel | null {
     const isFit = (idle: Idle) => idle.host === host && idle.expected === '' && idle.since > host.socketsLostAt;
     const at = this.all.findLastIndex(isFit);
-    return at < 0 ? null : this.all.splice(at, 1)[0].channel;
+    if (at < 0) return null;
+    const [{ channel }] = this.all.splice(at, 1);
+    channel.socket.write([NEW_CLIENT]);
+    channel.hiddenBytes = OK.length;
+    return channel;
   }
 
   clear(): void {

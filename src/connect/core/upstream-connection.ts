@@ -5,7 +5,7 @@
 import type { Host } from '../health/host.ts';
 import { Framer, Parts } from '../wire/framer.ts';
 import type { Ports, Socket, SocketHandler, Timer } from '../wire/ports.ts';
-import { decode, NodeError, type Value } from '../wire/values.ts';
+import { decode, ERROR, NodeError, type Value } from '../wire/values.ts';
 import { NO_LABEL } from './heard.ts';
 import type { Request } from './request.ts';
 import type { WatchState } from './settings.ts';
@@ -24,15 +24,21 @@ export class SilenceError extends Error {}
 export interface Channel {
   readonly socket: Socket;
   handler: SocketHandler;
+  /** The bytes of a reply that the handler must not see. An error in its place is the node's refusal of the connection. */
+  hiddenBytes: number;
 }
 
 function dialChannel(host: Host, ports: Ports, handler: SocketHandler): Channel {
   const passOn = {
     onOpen: () => channel.handler.onOpen(),
-    onData: (chunk: Buffer) => channel.handler.onData(chunk),
+    onData: (chunk: Buffer) => {
+      const hidden = chunk[0] === ERROR ? 0 : Math.min(channel.hiddenBytes, chunk.length);
+      channel.hiddenBytes = hidden === 0 ? 0 : channel.hiddenBytes - hidden;
+      if (hidden < chunk.length) channel.handler.onData(hidden === 0 ? chunk : chunk.subarray(hidden));
+    },
     onClose: (error: Error | null) => channel.handler.onClose(error),
   };
-  const channel: Channel = { socket: ports.dial(host.address, passOn, 'upstream'), handler };
+  const channel: Channel = { socket: ports.dial(host.address, passOn, 'upstream'), handler, hiddenBytes: 0 };
   return channel;
 }
 
@@ -100,7 +106,7 @@ export class UpstreamConnection {
   position: string | null = null;
   /** True if `GREETING` has left since the last login. A node refuses it before a login. */
   isGreeted = false;
-  /** True if the program has changed the node's connection in a way that `RESET` does not undo. */
+  /** True if the program has changed the node's connection in a way that the pool does not undo. */
   isSpoiled = false;
   /** `watch`, `isCaching` and `blocker` follow the requests as they are sent, and not as they are answered. */
   watch: WatchState = 'none';

@@ -60,8 +60,7 @@ export class Connections {
       return;
     }
     const now = server.clock.now();
-    const id = this.ids.next(now, server.routing?.cluster.ring.members ?? null);
-    const client = new Client(id, connection, now, ++this.lastSerial);
+    const client = new Client(this.nextId(now), connection, now, ++this.lastSerial);
     client.isSentinel = isSentinel;
     server.users.beginAsDefault(client);
     client.input.parser.maxBulkBytes = Math.min(server.config.num('proto-max-bulk-len'), MAX_STRING_BYTES);
@@ -73,6 +72,28 @@ export class Connections {
       onDrain: () => input.onDrain(client),
       onClose: () => this.end(client, client.state.end === 'fin' ? 'finThenReset' : 'reset'),
     };
+  }
+
+  private nextId(now: number): number {
+    return this.ids.next(now, this.server.routing?.cluster.ring.members ?? null);
+  }
+
+  /**
+   * Lets a connection that has been reset pass for a new one. Whatever names its former id, such as a tracked key or a
+   * `REDIRECT`, then finds no client. Returns false if a new connection would be refused, and then ends this one.
+   */
+  renew(client: Client): boolean {
+    const { server, clients } = this;
+    const refusal = refusalOf(server, client.connection, 1);
+    if (refusal !== null) {
+      server.push(client, (out) => out.raw(refusal));
+      this.end(client, 'quit');
+      return false;
+    }
+    clients.delete(client.id);
+    client.renew(this.nextId(server.clock.now()), server.clock.now());
+    clients.set(client.id, client);
+    return true;
   }
 
   onNoRoom(host: string): void {

@@ -5,22 +5,32 @@
  * When a key changes, one waiter is woken for each element, the oldest waiter first. Stream readers consume nothing, so
  * all of them are woken. A wake-up carries no element, and only makes the client's node run the command again.
  *
+ * On a node that runs alone and in a cluster with a lead, a woken waiter goes before the next command on its key
+ * (`waiter-turns.ts`). Without a lead most waiters are at other nodes, and each push would cost a round trip.
+ *
  * This file has both ends of the two messages: AWAIT registers a waiter, and WAKE_WAITER wakes its client.
  */
 
 import { AWAIT, sendMessage, WAKE_WAITER } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Command } from '../../commands/core/table.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
 import { progressMark } from '../../crdt/collections/stream-index.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { NONE, STREAM } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
 import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
+import type { InternalClient } from './internal-client.ts';
 import type { Runner } from './runner.ts';
+import { nameOf, WaiterTurns } from './waiter-turns.ts';
 
-type RunnerView = Pick<Runner, 'keys' | 'store' | 'clock' | 'timers' | 'output'>;
+type RunnerView = Pick<
+  Runner,
+  'keys' | 'store' | 'clock' | 'timers' | 'output' | 'table' | 'suspend' | 'retry' | 'dbOf'
+>;
 
-type ClusterView = Pick<Cluster, 'messages' | 'status' | 'routeOf'>;
+type ClusterView = Pick<Cluster, 'messages' | 'status' | 'ring' | 'routeOf'>;
 
 /** If a woken waiter has not reacted within this many ms, the next waiter is woken in its place. */
 const WAKE_TIMEOUT_MS = 1000;
@@ -37,8 +47,8 @@ export const RENEW = 2;
 
 /** The commands that this node's own clients are blocked in, by the id of their waiters. */
 interface LocalCommands {
-  /** Runs the command again. */
-  wake(id: number): void;
+  /** Runs the command again. Returns false if that must wait for long, as during a pause. */
+  wake(id: number): boolean;
   /** Returns true if the command would certainly find nothing in the stream. */
   hasNothingIn(id: number, key: string, items: Items): boolean;
 }
@@ -48,10 +58,14 @@ interface Waiter {
   readonly id: number;
   /** The node that the client is connected to, or null for a client of this node. */
   readonly peer: Peer | null;
+  readonly db: number;
+  readonly key: string;
   readonly type: number;
   renewedAt: number;
   /** The time of the last wake-up in monotonic ms, or 0 if the waiter has not been woken since it last registered. */
   wokenAt: number;
+  /** True if its command has run since the waiter last registered. It then takes nothing until it registers again. */
+  hasRun: boolean;
   /** The stream's version token (`progressMark`) when this waiter was last woken, or '' if there is none. */
   versionToken: string;
 }
@@ -78,11 +92,11 @@ class WaiterList extends Map<string, Waiter> {
 }
 
 const waiterName = (peer: Peer | null, id: number) => `${peer?.id ?? ''}/${id}`;
-export const nameOf = (db: number, key: string) => `${db}:${key}`;
 
 export class Waiters {
   /** True if a key or database has changed and its waiters have not been checked yet. */
   isDue = false;
+  readonly turns: WaiterTurns<Waiter>;
   /** The waiters of each key, oldest first. The map's keys have the form `db:key`. */
   private readonly waiters = new Map<string, WaiterList>();
   /** The node that was last told about each key of this node's blocked commands. */
@@ -100,10 +114,11 @@ export class Waiters {
     this.runner = runner;
     this.cluster = cluster;
     this.commands = commands;
+    this.turns = new WaiterTurns(runner, this);
     cluster?.messages.on(AWAIT, (peer, { id, type, action, db, key }) =>
       this.registerWaiter(peer, id, type, action, db, key),
     );
-    cluster?.messages.on(WAKE_WAITER, (_, id) => commands.wake(id));
+    cluster?.messages.on(WAKE_WAITER, (_, id) => void commands.wake(id));
   }
 
   get isEmpty(): boolean {
@@ -114,11 +129,42 @@ export class Waiters {
     return this.cluster === null || this.cluster.status.isAlone;
   }
 
-  /**
-   * Wakes the waiters of changed keys if this node runs alone. It is called before a command begins, if `isDue` is set.
-   */
+  private get givesTurns(): boolean {
+    return this.isAlone || this.cluster!.ring.hasLead;
+  }
+
+  /** Wakes the waiters of changed keys if they go first. It is called before a command begins, if `isDue` is set. */
   serve(): void {
-    if (this.isAlone) this.checkTouchedKeys();
+    if (this.givesTurns) this.checkTouchedKeys();
+  }
+
+  /** Ends the turn of a waiter whose command has just run on this node. */
+  onWokenRan({ peer, onBehalfOf }: InternalClient, command: Command, argv: Argv): void {
+    const names = this.turns.namesOf(command, argv);
+    // A forwarded command does not name its waiter, but a node runs its woken commands in the order of their wake-ups.
+    const oldestOn = (name: string) =>
+      this.turns
+        .on(name)
+        ?.values()
+        .find((waiter) => waiter.peer === peer)?.id;
+    const id = onBehalfOf?.suspension.blockId ?? names.map(oldestOn).find((one) => one !== undefined);
+    if (id === undefined) return;
+    for (const name of names) {
+      const waiter = this.waiters.get(name)?.get(waiterName(peer, id));
+      if (waiter === undefined) continue;
+      waiter.hasRun = true;
+      this.turns.end(waiter);
+      // The command may have taken nothing of a key for which it was woken.
+      if (waiter.wokenAt > 0 && waiter.type !== STREAM) this.onKeyChange(waiter.db, waiter.key);
+    }
+  }
+
+  /** Ends the turns of a command of this node that can't run now. */
+  endTurns(id: number, places: readonly KeyPlace[]): void {
+    for (const { db, key } of this.turns.size > 0 ? places : []) {
+      const waiter = this.waiters.get(nameOf(db.index, key))?.get(waiterName(null, id));
+      if (waiter !== undefined) this.turns.end(waiter);
+    }
   }
 
   /** Runs `task` at the next check of the waiters. */
@@ -150,18 +196,19 @@ export class Waiters {
     const isNew = action === REGISTER || (action === RENEW && !isKnown);
     if (action === REMOVE) {
       if (known === undefined) return;
-      list.remove(known);
+      this.remove(list, known);
       if (list.size === 0) this.waiters.delete(name);
       this.updateListening();
     } else if (!isKnown) {
       // A node that has restarted uses the ids of its earlier waiters again.
-      if (known !== undefined) list.remove(known);
-      list.add({ id, peer, type, renewedAt: this.now(), wokenAt: 0, versionToken: '' });
+      if (known !== undefined) this.remove(list, known);
+      list.add({ id, peer, db, key, type, renewedAt: this.now(), wokenAt: 0, hasRun: false, versionToken: '' });
       this.waiters.set(name, list);
       this.updateListening();
     } else {
       known.renewedAt = this.now();
       known.wokenAt = 0;
+      known.hasRun = false;
       if (action === REGISTER) known.versionToken = '';
     }
     // Check the key now: an element may have arrived before the waiter registered, and a waiter that leaves may not
@@ -171,6 +218,11 @@ export class Waiters {
     if (!this.isAlone) this.wakeWaitersOf(name, db, key);
     // A renewal during a check comes from a waiter that was just woken and found nothing, so no new check is needed.
     else if (action !== RENEW || !this.isChecking) this.onKeyChange(db, key);
+  }
+
+  private remove(list: WaiterList, waiter: Waiter): void {
+    list.remove(waiter);
+    this.turns.end(waiter);
   }
 
   private now(): number {
@@ -239,7 +291,8 @@ export class Waiters {
       return;
     }
     list.mayBeServed = false;
-    const o = keys.shard(place.db, place.slot).peek(key);
+    const shard = keys.shard(place.db, place.slot);
+    const o = shard.peek(key);
     if (o === undefined) {
       // The stream may have been deleted before its readers registered.
       this.wakeStreamReaders(list);
@@ -249,7 +302,7 @@ export class Waiters {
     let left = type === NONE ? 0 : o.state!.itemsOf(type)!.size;
     // A group read that finds nothing still writes to the stream, to record its consumer. The version token ignores
     // such writes, so that readers do not keep waking one another.
-    const stream = type === STREAM ? o.state!.itemsOf(STREAM)! : null;
+    let stream = type === STREAM ? o.state!.itemsOf(STREAM)! : null;
     const versionToken = stream === null || stream.isPartial || this.isAlone ? '' : progressMark(stream);
     const now = this.now();
     for (const waiter of list.values()) {
@@ -257,7 +310,7 @@ export class Waiters {
       // Only waiters that pop are limited by the number of elements. Stream readers consume nothing, and are also woken
       // when the stream is deleted.
       if (waiter.type !== STREAM) {
-        if (waiter.type !== type || left <= 0) continue;
+        if (waiter.type !== type || left <= 0 || waiter.hasRun) continue;
         left--;
         list.mayBeServed = true;
         if (waiter.wokenAt > 0) {
@@ -266,12 +319,13 @@ export class Waiters {
           continue;
         }
       } else if (
-        versionToken !== ''
-          ? versionToken === waiter.versionToken
-          : stream !== null && this.wouldFindNothing(waiter, key, stream)
+        (versionToken !== '' && versionToken === waiter.versionToken) ||
+        (stream !== null && this.wouldFindNothing(waiter, key, stream))
       )
         continue;
       this.wakeWaiter(waiter, versionToken);
+      // The waiter's command may have taken the entries for which the next one waits.
+      if (stream !== null && waiter.peer === null) stream = shard.peek(key)?.state?.itemsOf(STREAM) ?? null;
     }
   }
 
@@ -286,25 +340,30 @@ export class Waiters {
   }
 
   /**
-   * Returns true if the waiter's command would certainly find nothing in the stream. A node that runs alone checks its
+   * Returns true if the waiter's command would certainly find nothing in the stream. A node that gives turns checks its
    * waiters after every change, and uses this test to avoid useless runs.
    */
   private wouldFindNothing({ id, peer }: Waiter, key: string, items: Items): boolean {
-    return peer === null && this.isAlone && this.commands.hasNothingIn(id, key, items);
+    return peer === null && this.givesTurns && this.commands.hasNothingIn(id, key, items);
   }
 
   private wakeWaiter(waiter: Waiter, versionToken = ''): void {
+    const { id, peer } = waiter;
+    // A node of the last release does not tell its woken commands from others.
+    const isAwaited = waiter.wokenAt === 0 && !waiter.hasRun && (peer === null || (peer.isHealthy && !peer.isOlder));
+    if (isAwaited && this.givesTurns) this.turns.begin(waiter, nameOf(waiter.db, waiter.key));
     waiter.versionToken = versionToken;
     waiter.wokenAt = this.now();
-    if (waiter.peer === null) this.commands.wake(waiter.id);
-    else if (sendMessage(waiter.peer.link, WAKE_WAITER, waiter.id)) this.runner.output.wake();
+    const isWoken = peer === null ? this.commands.wake(id) : sendMessage(peer.link, WAKE_WAITER, id);
+    if (!isWoken) this.turns.end(waiter);
+    else if (peer !== null) this.runner.output.wake();
   }
 
   /** Drops the waiters of peers that are unhealthy or have stopped renewing. */
   dropAbandoned(now: number): void {
     for (const [name, list] of this.waiters) {
       for (const w of list.values())
-        if (w.peer !== null && (!w.peer.isHealthy || now - w.renewedAt >= 3 * RENEW_MS)) list.remove(w);
+        if (w.peer !== null && (!w.peer.isHealthy || now - w.renewedAt >= 3 * RENEW_MS)) this.remove(list, w);
       if (list.size === 0) this.waiters.delete(name);
     }
     this.updateListening();

@@ -16,6 +16,7 @@ import type { CurrentCommand } from '../commit/current-command.ts';
 import type { Reruns } from '../commit/reruns.ts';
 import { isForwarded, isPinned, isRerun } from '../execution/internal-client.ts';
 import type { Outcome, Runner } from '../execution/runner.ts';
+import { MAX_HELD_MS } from '../execution/waiter-turns.ts';
 import type { MultiKeyLeases } from './multi-key-leases.ts';
 import * as placement from './placement.ts';
 
@@ -51,7 +52,9 @@ export class KeyChecks {
   }
 
   /** Records the partition that a connection writes to, so that a later WAIT knows which replicas to check. */
-  noteWrite({ routing: { written } }: Client, command: Command, partition: number): void {
+  noteWrite({ routing }: Client, command: Command, partition: number): void {
+    const { written } = routing;
+    if (command.mayWake && written !== null) routing.pushedAt = this.runner.keys.scope.now;
     written?.add(partition, this.runner.keys.partitions, this.runner.clock);
     if (written !== null && command.internal) written.isScripted = true;
   }
@@ -164,7 +167,9 @@ export class KeyChecks {
    * uncommitted writes from this node's time as coordinator, because they may be rolled back.
    */
   private mayReadHere(client: Client, slot: number): boolean {
-    const { readiness, self, uncommitted } = this.cluster;
+    const { readiness, ring, self, uncommitted } = this.cluster;
+    // Only the lead knows whether a waiter has yet to take what the connection has pushed.
+    if (ring.hasLead && this.runner.keys.scope.now - client.routing.pushedAt < MAX_HELD_MS) return false;
     if (this.runner.store.damage.fileDamage !== null) return false;
     return (
       !client.routing.readsAtCoordinator &&
