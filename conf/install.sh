@@ -53,8 +53,17 @@ closed_on_the_way_to() {
 for file in gramme.conf gramme.service node.crt node.key ca.crt; do
   [ -f "$file" ] || fail "$file is missing. Copy the whole folder that gramme init has written for this machine"
 done
-[ -z "$(value_of dir gramme.conf)" ] ||
-  fail "gramme.conf has a dir, as for a rehearsal, but the service keeps its data in /var/lib/gramme"
+[ -z "$(value_of dir gramme.conf)" ] || [ "$(dirname "$(value_of tls-key-file gramme.conf)")" = "$ETC" ] ||
+  fail "gramme.conf has its files outside of $ETC, as for a rehearsal. Run gramme init without --local"
+# The unit lets the server write only to certain directories, so another dir must be added to them.
+if [ -e "$ETC/gramme.conf" ]; then data=$(value_of dir "$ETC/gramme.conf"); else data=$(value_of dir gramme.conf); fi
+case $data in
+'' | . | ./ | /var/lib/gramme | /var/lib/gramme/) data=/var/lib/gramme ;;
+[!/]* | *[!A-Za-z0-9_./-]*) fail "dir is $data, but this script needs an absolute path without quotes or special characters" ;;
+/ | /home | /home/* | /root | /root/* | /run | /run/* | /tmp | /tmp/* | /var/tmp | /var/tmp/*)
+  fail "dir is $data, where a service can't keep data. Choose another directory, or remove dir to use /var/lib/gramme"
+  ;;
+esac
 [ "$(id -u)" = 0 ] || fail "run this script as root"
 systemctl show-environment >/dev/null 2>&1 || fail "systemd does not run here. DEPLOYING.md has other ways to run a node"
 node_folder=$(folder_of node)
@@ -81,11 +90,11 @@ host=$(value_of cluster-announce-ip gramme.conf)
 identity="$host, with the authority $(tr -d '\r' <ca.crt | sha256sum | cut -c 1-16)"
 if [ -e "$ETC/gramme.conf" ]; then
   installed=$(cat "$ETC/installed-for" 2>/dev/null) ||
-    fail "$ETC/gramme.conf was not installed by this script. To replace that node, stop it, and move $ETC and /var/lib/gramme away"
+    fail "$ETC/gramme.conf was not installed by this script. To replace that node, stop it, and move $ETC and $data away"
   # A node that has moved has the new address in its configuration.
   [ "$installed" = "$identity" ] || [ "$(value_of cluster-announce-ip "$ETC/gramme.conf"),${installed#*,}" = "$identity" ] ||
     fail "this folder is for $identity, but this machine has $installed.
-If the node has a new address, put that into $ETC/gramme.conf first. To replace the node, stop it, and move $ETC and /var/lib/gramme away"
+If the node has a new address, put that into $ETC/gramme.conf first. To replace the node, stop it, and move $ETC and $data away"
 elif systemctl is-active --quiet gramme; then
   fail "the service gramme runs without $ETC/gramme.conf. Stop it first"
 fi
@@ -106,8 +115,8 @@ mv -f "$ETC/installed-for.new" "$ETC/installed-for"
 if [ ! -e "$ETC/gramme.conf" ]; then
   rm -f "$ETC/has-run"
   put gramme.conf
-  [ -z "$(ls -A /var/lib/gramme 2>/dev/null)" ] ||
-    echo "/var/lib/gramme has data, and the node starts with it. If it is that of another cluster, stop the node and move it away."
+  [ -z "$(ls -A "$data" 2>/dev/null)" ] ||
+    echo "$data has data, and the node starts with it. If it is that of another cluster, stop the node and move it away."
 elif ! cmp -s gramme.conf "$ETC/gramme.conf"; then
   echo "$ETC/gramme.conf differs from the file in this folder, and is kept. To change a setting, edit it there."
 fi
@@ -116,6 +125,16 @@ if [ ! -e "$UNIT" ]; then
   mkdir -p "$UNIT.d"
   printf '[Service]\nEnvironment="PATH=%s:%s:/usr/local/bin:/usr/bin:/bin"\n' "$node_folder" "$server_folder" >"$UNIT.d/path.conf"
   install -m 644 gramme.service "$UNIT"
+fi
+if [ "$data" != /var/lib/gramme ]; then
+  ! grep -q '^ExecStart=.* --dir /var/lib/gramme$' "$UNIT" ||
+    fail "$UNIT has --dir, which overrides dir in gramme.conf. Replace it with the gramme.service of this release"
+  # A directory that has files keeps its owner, because it may serve other programs too. A new volume has only lost+found.
+  [ -n "$(ls -A -I lost+found "$data" 2>/dev/null)" ] || install -d -m 700 -o gramme -g gramme "$data"
+  mkdir -p "$UNIT.d"
+  printf '[Unit]\nRequiresMountsFor=%s\n[Service]\nReadWritePaths=%s\n' "$data" "$data" >"$UNIT.d/installed-dir.conf"
+else
+  rm -f "$UNIT.d/installed-dir.conf"
 fi
 
 systemctl daemon-reload

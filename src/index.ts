@@ -12,7 +12,7 @@ export * from './client.ts';
 export type * from './embed/api.ts';
 
 /**
- * Starts a server in this process; resolves when it serves. Its data is in memory only, unless `engine` says otherwise.
+ * Starts a server in this process; resolves when it serves. Its data is in memory only, unless it is given a `dir`.
  */
 export function start(directives: Directives = {}): Promise<RunningServer> {
   return launch(directives);

@@ -1,7 +1,7 @@
 /**
  * Imports the RDB or AOF files that Redis or Valkey has left in the data directory. This *takeover* happens at Gramme's
  * first start in that directory, before any client is served. Redis's files are never changed, and later starts do not
- * read them.
+ * read them. A server with its data in memory writes nothing to the directory, so each of its starts is a first one.
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
@@ -11,14 +11,14 @@ import { latin1, type Reply, type Words } from './cli/client/connection.ts';
 import { NO_LIMITS } from './cli/copy/target-limits.ts';
 import { TargetWriter } from './cli/copy/target-writer.ts';
 import { importFiles } from './cli/migrate/aof-reader.ts';
-import { isSnapshotLater } from './cli/redis-files/latest-files.ts';
-import { filesIn, MANIFEST } from './cli/redis-files/manifest.ts';
 import { isAbsent } from './config/absent-commands.ts';
 import { hasPeers } from './config/cluster-directives.ts';
 import type { Config } from './config/config.ts';
+import { makePrivateDirectory } from './platform/os/backup-permissions.ts';
 import { replaceFile, syncDirectory } from './platform/os/replace-file.ts';
 import { hasStoreFiles } from './platform/sqlite/files.ts';
 import type { Log } from './ports/log.ts';
+import { chooseData, filesOfData, type RedisData, redisFilesIn } from './redis-data.ts';
 import { expectUnchangedLeftovers, recordLeftovers, watchLeftovers } from './redis-leftovers.ts';
 import { Argv } from './resp/argv.ts';
 import type { GrammeServer } from './server/server.ts';
@@ -34,67 +34,34 @@ const MAX_TOGETHER = 1000;
 const DAMAGED = /^ERR (Bad data format|unknown command)/;
 const NO_DATABASE = new Error('ERR DB index is out of range');
 
-/** The paths of Redis's RDB snapshot and of its append-only files. A path is null if no such file exists. */
-interface RedisFiles {
-  snapshot: string | null;
-  /** The path of the AOF manifest, or of the single AOF file that versions before Redis 7 write. */
-  appendOnly: string | null;
-}
+/** A server with `engine memory` looks for Redis's files only if one of these directives points to them. */
+const POINTING_DIRECTIVES = ['dir', 'preload-file', 'dbfilename', 'appendfilename', 'appenddirname'];
 
-const namesIn = ({ appendOnly, snapshot }: RedisFiles) => [appendOnly, snapshot].filter((name) => name !== null);
+const pathsOf = (found: readonly RedisData[]) => found.map((data) => data.path);
 
 /**
  * Returns the Redis files that are to be imported from the data directory, and creates the marker file if this node
- * will import them. Returns null if there are none, or if Gramme already uses the directory.
+ * will import them. Returns an empty list if there are none, or if Gramme already uses the directory.
  *
  * This function must run before the store is opened. Opening creates Gramme's own files, and after a crash only the
  * marker shows that the import is unfinished.
  */
-export async function findRedisFiles(config: Config): Promise<RedisFiles | null> {
+export async function findRedisFiles(config: Config): Promise<RedisData[]> {
   const directory = path.resolve(config.get('dir'));
   const marker = path.join(directory, UNFINISHED_MARKER);
-  if (config.get('engine') === 'memory') return null;
-  const isMarked = fs.existsSync(marker);
-  if (hasStoreFiles(directory) && !isMarked) {
-    if (!hasPeers(config)) expectUnchangedLeftovers(directory, config);
-    return null;
+  if (config.stated('engine') === 'memory' && !POINTING_DIRECTIVES.some((name) => config.isGiven(name))) return [];
+  const importsToDisk = config.get('engine') !== 'memory' && !hasPeers(config);
+  if (hasStoreFiles(directory) && !fs.existsSync(marker)) {
+    if (importsToDisk) expectUnchangedLeftovers(directory, config);
+    return [];
   }
   const left = redisFilesIn(directory, config);
-  if (left !== null && !hasPeers(config)) await replaceFile(marker, namesIn(left).join('\n'));
-  return left;
-}
-
-function redisFilesIn(directory: string, config: Config): RedisFiles | null {
-  const [, kind, preloaded] = /^(rdb|aof):(.+)$/is.exec(config.get('preload-file')) ?? [];
-  if (preloaded !== undefined) {
-    const file = path.resolve(directory, preloaded);
-    if (!fs.existsSync(file)) throw new GrammeError('CONFIG', `preload-file: there is no file ${file}`);
-    return kind.toLowerCase() === 'rdb' ? { snapshot: file, appendOnly: null } : { snapshot: null, appendOnly: file };
+  if (left.length > 0 && importsToDisk) {
+    // With `preload-file`, the directory may not exist yet.
+    await makePrivateDirectory(directory);
+    await replaceFile(marker, pathsOf(left).join('\n'));
   }
-  const folder = path.resolve(directory, config.get('appenddirname'));
-  const name = config.get('appendfilename');
-  const there = (...parts: string[]) => (fs.existsSync(path.resolve(...parts)) ? path.resolve(...parts) : null);
-  // An AOF folder counts even without the expected manifest, so that its files are not silently ignored.
-  const hasFiles = fs.existsSync(folder) && fs.readdirSync(folder).length > 0;
-  const left = {
-    snapshot: there(directory, config.get('dbfilename')),
-    appendOnly: there(folder, name + MANIFEST) ?? there(directory, name) ?? (hasFiles ? folder : null),
-  };
-  return namesIn(left).length === 0 ? null : left;
-}
-
-/**
- * Chooses between the RDB snapshot and the AOF. If the configuration sets `appendonly`, returns the file that Redis
- * would load. Otherwise returns the file that was written last, and throws if that can't be determined.
- */
-function chooseFile({ snapshot, appendOnly }: RedisFiles, { saysAppendOnly }: Config): string {
-  if (snapshot === null || appendOnly === null) return (snapshot ?? appendOnly)!;
-  const takesSnapshot = saysAppendOnly === null ? isSnapshotLater(snapshot, filesIn(appendOnly)) : !saysAppendOnly;
-  if (takesSnapshot === null)
-    throw new Error(
-      `it is unknown whether the AOF or the snapshot was written last: say --appendonly yes for ${appendOnly}, or --appendonly no for ${snapshot}`,
-    );
-  return takesSnapshot ? snapshot : appendOnly;
+  return left;
 }
 
 async function clearServer(server: GrammeServer): Promise<void> {
@@ -103,15 +70,19 @@ async function clearServer(server: GrammeServer): Promise<void> {
   await own.call('FUNCTION', 'FLUSH');
 }
 
-async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<TargetWriter> {
+/** Imports what Redis would load. Returns null if that is nothing. */
+async function takeOverFiles(server: GrammeServer, left: readonly RedisData[]): Promise<TargetWriter | null> {
   const { config, log, dispatch } = server;
-  const files = chooseFile(left, config);
+  const chosen = chooseData(left, config);
+  for (const other of left.filter((data) => data !== chosen))
+    log.warn({}, `${other.path} is not read: ${whyUnread(other, chosen, config)}`);
+  // Remove whatever an earlier, interrupted import has left.
+  await clearServer(server);
+  if (chosen === null) return null;
   log.info(
-    { files },
+    { files: chosen.path },
     "Redis has left data in this directory, and this server has none of its own: importing Redis's files",
   );
-  for (const other of namesIn(left).filter((name) => name !== files))
-    log.warn({}, `${other} is not read: Redis loads only one kind of files, and appendonly says which`);
   const hidesKeys = config.bool('hide-user-data-from-log');
   const complain = (line: string) =>
     log.warn({}, hidesKeys ? 'a key or command could not be imported unchanged' : line);
@@ -122,16 +93,16 @@ async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<Ta
   // An index can be created again from the keys, so its lack does not keep the server from serving.
   targetWriter.omissions.allowed = ['indexes'];
   targetWriter.pipeline.limits = { ...NO_LIMITS, rename: { bytes: 0, name: 'during a takeover' } };
-  // Remove whatever an earlier, interrupted import has left.
-  await clearServer(server);
   const timer = setInterval(
     () => log.info({ keys: targetWriter.keys, changes: targetWriter.changes }, "importing Redis's files"),
     PROGRESS_LOG_MS,
   );
   try {
-    await importFiles(files === left.snapshot ? [{ file: files, isSnapshot: true }] : filesIn(files), targetWriter, {
+    await importFiles(filesOfData(chosen), targetWriter, {
       isRestart: true,
       mayBeCut: config.bool('aof-load-truncated'),
+      corruptTailBytes: config.num('aof-load-corrupt-tail-max-size'),
+      checksSum: config.bool('rdbchecksum'),
       // With `rename-command`, Redis's AOF contains some commands under their new names and others under their original
       // names.
       usualName: (name) => dispatch.table.names?.usualOf(name.toLowerCase()) ?? name,
@@ -142,11 +113,21 @@ async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<Ta
   return targetWriter;
 }
 
+function whyUnread({ kind }: RedisData, chosen: RedisData | null, config: Config): string {
+  if (chosen !== null) return 'Redis loads only one kind of files, and appendonly says which';
+  const stated = config.stated('appendonly');
+  const why =
+    kind === 'folder' && stated === 'yes'
+      ? 'it has no manifest for appendfilename'
+      : `Redis does not load it with appendonly ${stated}`;
+  return `${why}. The server starts empty, as Redis would. To load this data, use gramme import`;
+}
+
 /**
  * Deals with Redis's files at a server's start: imports them if that is due, and watches them from then on.
  * @param left The result of `findRedisFiles`.
  */
-export async function takeOver(server: GrammeServer, left: RedisFiles | null): Promise<void> {
+export async function takeOver(server: GrammeServer, left: readonly RedisData[]): Promise<void> {
   const { config, log } = server;
   const directory = path.resolve(config.get('dir'));
   await importOnce(server, directory, left);
@@ -157,20 +138,22 @@ export async function takeOver(server: GrammeServer, left: RedisFiles | null): P
 }
 
 /** Imports Redis's files into a standalone server. A cluster node only logs how to import them with `gramme import`. */
-async function importOnce(server: GrammeServer, directory: string, left: RedisFiles | null): Promise<void> {
+async function importOnce(server: GrammeServer, directory: string, left: readonly RedisData[]): Promise<void> {
   const { config, log, store } = server;
-  if (left === null || hasPeers(config)) await giveUpUnfinished(server, directory);
-  if (left === null && config.get('preload-file') !== '')
+  if (left.length === 0 || hasPeers(config)) await giveUpUnfinished(server, directory);
+  if (left.length === 0 && config.get('preload-file') !== '')
     log.warn({}, 'preload-file is read only by the first start in a data directory. To load it now, use gramme import');
-  if (left === null) return;
+  if (left.length === 0) return;
   if (hasPeers(config)) {
-    const files = (config.saysAppendOnly === null ? namesIn(left) : [chooseFile(left, config)]).join(' or ');
+    const chosen = config.isGiven('appendonly') ? chooseData(left, config) : null;
+    const files = chosen?.path ?? pathsOf(left).join(' or ');
     log.warn(
       { files },
       `Redis has left data in this directory, and a cluster does not import it automatically. Run: gramme import ${files}`,
     );
     return;
   }
+  if (config.get('engine') === 'memory') return importIntoMemory(server, left);
   await store.loss.end('what this node has lost is taken over again');
   const targetWriter = await takeOverFiles(server, left).catch(async (error: Error) => {
     // Remove the partial import, so that the next start does not serve it if the operator moves Redis's files away.
@@ -178,16 +161,31 @@ async function importOnce(server: GrammeServer, directory: string, left: RedisFi
       .then(() => store.syncJournal())
       .then(() => replaceFile(path.join(directory, UNFINISHED_MARKER), NOTHING_KEPT))
       .catch(() => {});
-    throw new GrammeError('DATA_DIR', `the data of Redis can't be taken over: ${error.message}`);
+    throw cannotTakeOver(error.message);
   });
   await store.syncJournal();
-  const { failed } = targetWriter;
+  const failed = targetWriter?.failed ?? 0;
   if (failed > 0) await store.loss.note(`${failed} of Redis's keys or commands could not be taken over`);
-  await recordLeftovers(directory, namesIn(left));
+  await recordLeftovers(directory, pathsOf(left));
   await removeMarker(directory);
-  logImportEnd(log, targetWriter);
+  if (targetWriter !== null) logImportEnd(log, targetWriter, 'can go');
   store.loss.tell();
 }
+
+/** Imports Redis's files into a server without a disk. Such a server can't record a loss, so it does not start with one. */
+async function importIntoMemory(server: GrammeServer, left: readonly RedisData[]): Promise<void> {
+  const targetWriter = await takeOverFiles(server, left).catch((error: Error) => {
+    throw cannotTakeOver(error.message);
+  });
+  if (targetWriter === null) return;
+  if (targetWriter.failed > 0)
+    throw cannotTakeOver(
+      `${targetWriter.failed} of its keys or commands have failed. Move Redis's files away, and load the rest with gramme import`,
+    );
+  logImportEnd(server.log, targetWriter, 'each start reads them again');
+}
+
+const cannotTakeOver = (why: string) => new GrammeError('DATA_DIR', `the data of Redis can't be taken over: ${why}`);
 
 /**
  * Cleans up after an interrupted import that can't be restarted, because Redis's files are gone or the node now has
@@ -211,7 +209,8 @@ async function removeMarker(directory: string): Promise<void> {
   await syncDirectory(directory);
 }
 
-function logImportEnd(log: Log, targetWriter: TargetWriter): void {
+/** @param fate what becomes of Redis's files if everything has been imported */
+function logImportEnd(log: Log, targetWriter: TargetWriter, fate: string): void {
   const { keys, changes, failed, omissions } = targetWriter;
   const facts = { keys, changes, failed };
   if (failed + omissions.count('indexes') > 0)
@@ -219,7 +218,7 @@ function logImportEnd(log: Log, targetWriter: TargetWriter): void {
       facts,
       "not everything could be taken over (see the warnings above); Redis's files are unchanged, so keep them",
     );
-  else log.info(facts, 'everything has been taken over; the files are as they were, and can go');
+  else log.info(facts, `everything has been taken over; the files are as they were, and ${fate}`);
 }
 
 /** Gives the importer the interface of a client connection, but runs the commands inside this server. */

@@ -9,6 +9,7 @@ import { type Arguments, Config, parseArguments, parseConfigText, type Setting }
 import { contradictions } from './config/contradictions.ts';
 import { fileBytes } from './config/file-text.ts';
 import { withImageVariables } from './config/image-variables.ts';
+import { checkServiceDirectory, isDataInCurrentDirectory } from './data-directory.ts';
 import { LuaVM } from './lua/vm.ts';
 import { ThreadBeacon } from './platform/net/beacon.ts';
 import { TcpTransport } from './platform/net/tcp.ts';
@@ -17,7 +18,6 @@ import { filesOf } from './platform/os/file-patterns.ts';
 import { paceCollections, systemHeap } from './platform/os/heap.ts';
 import { lentMatches, readNamedFile } from './platform/os/lent-files.ts';
 import { type OpenLog, openLog } from './platform/os/log.ts';
-import { LOSS_FILE } from './platform/os/loss-file.ts';
 import { writePidFile } from './platform/os/pid-file.ts';
 import { extendProcessTitle } from './platform/os/process-title.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
@@ -29,10 +29,10 @@ import { engineOf, ready, type Serving, serve } from './serve.ts';
 import { planMemory } from './server/memory-plan.ts';
 import type { GrammeServer } from './server/server.ts';
 
-/** Files that identify a Gramme data directory. The loss file is there if a damaged `node.db` was set aside. */
-const OWN_FILES = ['node.db', LOSS_FILE];
+/** The option with which a service names its data directory. Unlike `--dir`, it yields to a `dir` in the file. */
+const DEFAULT_DIR = 'default-dir';
 
-const USAGE = `Usage: gramme-server [/path/to/gramme.conf] [--directive value ...]
+const USAGE = `Usage: gramme-server [/path/to/gramme.conf] [--directive value ...] [--default-dir DIRECTORY]
        gramme-server -v | --version
        gramme-server -h | --help
 
@@ -48,8 +48,10 @@ export async function run(argv: string[], defaults: string[], signals: Signals):
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => {});
   let config: Config;
   let log: OpenLog;
+  let defaultDir: string | null;
   try {
     const args = parseArguments(argv);
+    defaultDir = takeDefaultDir(args);
     if (args.help) {
       process.stdout.write(USAGE);
       return 0;
@@ -61,7 +63,7 @@ export async function run(argv: string[], defaults: string[], signals: Signals):
     const read = () => {
       const given = [...settingsOf(parseArguments(defaults), false), ...settingsOf(args, true)];
       const settings = withImageVariables(given, process.env, (more) => settingsOf(more, true));
-      return new Config([...ownDirectory(settings), ...settings]);
+      return configWithDirectory(settings, defaultDir);
     };
     config = read();
     if (args.file !== null && args.file !== '-') {
@@ -82,7 +84,7 @@ export async function run(argv: string[], defaults: string[], signals: Signals):
   for (const warning of [...config.warnings, ...contradictions(config)]) log.warn({}, warning);
   if (config.idle.size > 0) log.info({}, `these directives have no effect here: ${[...config.idle].sort().join(', ')}`);
   try {
-    return await untilStopped(config, log, signals);
+    return await untilStopped(config, log, signals, defaultDir);
   } catch (error) {
     const known = error instanceof GrammeError;
     log.error(
@@ -112,11 +114,21 @@ function settingsOf({ file, settings }: Arguments, isArgument: boolean): Setting
   return [...parseConfigText(readBytes(file === '-' ? '/dev/stdin' : file), include, file), ...expanded];
 }
 
-/** Without a `dir`, 0.1.0 and 0.2.0 kept their files in the current directory: these are found again. */
-function ownDirectory(settings: readonly Setting[]): Setting[] {
-  if (settings.some(({ name }) => name.toLowerCase() === 'dir') || !OWN_FILES.some((name) => fs.existsSync(name)))
-    return [];
-  return [{ name: 'dir', values: ['.'], where: 'the data is in the current directory' }];
+/** Removes `--default-dir` from the arguments, because it is no directive. Returns its value, or null. */
+function takeDefaultDir(args: Arguments): string | null {
+  const option = args.settings.findLast(({ name }) => name === DEFAULT_DIR);
+  if (option === undefined) return null;
+  if (option.values.length !== 1) throw new GrammeError('CONFIG', `${option.where}: wrong number of arguments`);
+  args.settings = args.settings.filter(({ name }) => name !== DEFAULT_DIR);
+  return option.values[0];
+}
+
+/** Returns the configuration, with a `dir` added if the settings have none and its default does not apply. */
+function configWithDirectory(settings: readonly Setting[], defaultDir: string | null): Config {
+  const config = new Config(settings);
+  if (config.isGiven('dir')) return config;
+  const directory = defaultDir ?? (isDataInCurrentDirectory(config) ? '.' : null);
+  return directory === null ? config : new Config([{ name: 'dir', values: [directory], where: 'dir' }, ...settings]);
 }
 
 /** CONFIG REWRITE. */
@@ -129,7 +141,12 @@ function readBytes(file: string): string {
 }
 
 /** Resolves with the exit code when the server has stopped, or is told to stop before its data is open. */
-async function untilStopped(config: Config, log: OpenLog, signals: Signals): Promise<number> {
+async function untilStopped(
+  config: Config,
+  log: OpenLog,
+  signals: Signals,
+  defaultDir: string | null,
+): Promise<number> {
   paceCollections(planMemory(config, systemHost).isTight);
   let stopped: (code: number) => void = () => {};
   const done = new Promise<number>((resolve) => {
@@ -162,9 +179,11 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
   });
   let removePidFile = () => {};
   const start = async () => {
+    const engine = await engineOf(config, log);
+    if (defaultDir !== null) checkServiceDirectory(config, defaultDir);
     const beacon = new ThreadBeacon(log);
     const ports = {
-      engine: await engineOf(config, log),
+      engine,
       transport: new TcpTransport(),
       beacon,
       clock: systemClock,

@@ -9,6 +9,8 @@ import { VERSION } from './base/version.ts';
 import { requireBusSecret } from './config/bus-secret.ts';
 import type { Config } from './config/config.ts';
 import { fileBytes } from './config/file-text.ts';
+import { chooseEngine } from './config/persistence.ts';
+import { hasOwnData } from './data-directory.ts';
 import { type HttpPages, servePages } from './platform/net/http.ts';
 import { historyFile } from './platform/os/history-file.ts';
 import { forgetLentFile, readNamedFile } from './platform/os/lent-files.ts';
@@ -26,16 +28,14 @@ import { probePages } from './status/probes.ts';
 import { ringPages } from './status/ring-page.ts';
 import { MemoryEngine } from './store/engine/memory-engine.ts';
 
-/** Returns the storage engine that the `engine` and `dir` directives select. SQLite is imported only if it is used. */
+/** Returns the storage engine that the directives select. SQLite is imported only if it is used. */
 export async function engineOf(config: Config, log: Log): Promise<Engine> {
+  const directory = path.resolve(config.get('dir'));
+  chooseEngine(config, () => hasOwnData(directory), log);
   if (config.get('engine') === 'memory') return new MemoryEngine();
   const { SqliteEngine } = await import('./platform/sqlite/engine.ts');
   const cacheBytes = planMemory(config, systemHost).cache;
-  return new SqliteEngine({
-    directory: path.resolve(config.get('dir')),
-    log,
-    cacheBytes,
-  });
+  return new SqliteEngine({ directory, log, cacheBytes });
 }
 
 export interface Serving {

@@ -229,6 +229,23 @@ longTest(
   },
 );
 
+releaseTest('install.sh obeys a dir in the file, unless a service would lose it', { skip }, async (t) => {
+  const operator = new Operator(t);
+  const [host] = operator.machines(['alone.example.org']);
+  await operator.run(`gramme init ${host.name}`);
+  const file = operator.file(`${host.name}/gramme.conf`);
+  fs.appendFileSync(file, 'dir /tmp/gramme\n');
+  assert.match((await operator.install(host)).output, /dir is \/tmp\/gramme, where a service can't keep data/);
+  fs.appendFileSync(file, 'dir /var/lib/volume\n');
+  await operator.installAll([host]);
+  assert.ok(fs.existsSync(`${host.root}/var/lib/volume/node.db`));
+  assert.deepEqual(fs.readdirSync(`${host.root}/var/lib/gramme`), []);
+  assert.match(
+    host.read('/etc/systemd/system/gramme.service.d/installed-dir.conf'),
+    /^ReadWritePaths=\/var\/lib\/volume$/m,
+  );
+});
+
 releaseTest('a rehearsal grows from one node to three, by the commands that the tool prints', { skip }, async (t) => {
   const operator = new Operator(t);
   const hosts = ['127.0.0.11', '127.0.0.12', '::1'];

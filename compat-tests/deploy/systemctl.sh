@@ -16,7 +16,7 @@ start() {
     install -d -m "$(setting StateDirectoryMode)" -o "$user" -g "$user" "/var/lib/$(setting StateDirectory)"
     command="setpriv --reuid $user --regid $user --init-groups env -i $(setting Environment) $(setting ExecStart)"
   fi
-  cd /
+  cd "/$(setting WorkingDirectory)"
   setsid sh -c "$command & echo \$! >$PID; wait; rm $PID" </dev/null >>/var/log/gramme.log 2>&1 &
   until [ -s "$PID" ]; do sleep 0.1; done
 }

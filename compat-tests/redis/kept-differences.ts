@@ -174,7 +174,7 @@ export const KEPT_REPLIES: readonly KeptDifference[] = [
   {
     family: 'server',
     step: 'CONFIG GET appendonly',
-    reason: '`appendonly` is always `yes`, because every write goes to the journal.',
+    reason: '`appendonly` is `yes` on a server with data on disk, because every write goes to the journal.',
   },
   {
     family: 'server',

@@ -10,42 +10,15 @@ import { ToolConnection } from '../../src/cli/client/connection.ts';
 import { TargetWriter } from '../../src/cli/copy/target-writer.ts';
 import { importFiles } from '../../src/cli/migrate/aof-reader.ts';
 import { filesIn } from '../../src/cli/redis-files/manifest.ts';
-import { crc64 } from '../../src/rdb/encoding.ts';
 import { longTest, test, tieredTest } from '../../src/sim/effort.ts';
 import { contents } from '../harness/contents.ts';
-import { freshDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
 import { noRedis, releaseCases } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startRedis } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
+import { commands, directoryWith, type Files, NOW_S, snapshot } from './redis-file-bytes.ts';
 import { follow, onDisk, PROMPT } from './support.ts';
-
-type Files = Record<string, string>;
-const NOW_S = Math.floor(Date.now() / 1000);
-const text = (s: string) => String.fromCharCode(s.length) + s;
-
-/** A snapshot with these keys, each of which holds 'v'. */
-function snapshot(keys: string[], { madeS = NOW_S, head = 'REDIS0010', db = 0 } = {}): string {
-  const values = keys.map((key) => `\0${text(key)}${text('v')}`).join('');
-  const body = `${head}\xfa${text('ctime')}${text(String(madeS))}\xfe${String.fromCharCode(db)}${values}\xff`;
-  const [high, low] = crc64(Buffer.from(body, 'latin1'));
-  return body + Buffer.from(Uint32Array.of(low, high).buffer).latin1Slice();
-}
-
-function commands(...lines: string[]): string {
-  const resp = (words: string[]) => `*${words.length}\r\n${words.map((w) => `$${w.length}\r\n${w}\r\n`).join('')}`;
-  return lines.map((line) => resp(line.split(' '))).join('');
-}
-
-function directoryWith(files: Files): string {
-  const directory = freshDirectory();
-  for (const [name, bytes] of Object.entries(files)) {
-    fs.mkdirSync(path.dirname(path.join(directory, name)), { recursive: true });
-    fs.writeFileSync(path.join(directory, name), bytes, 'latin1');
-  }
-  return directory;
-}
 
 const LISTED = 'file a.base.rdb seq 1 type b\nfile 1.aof seq 1 type i\nfile 2.aof type i seq 2 startoffset 0\n';
 const FOLDER = {

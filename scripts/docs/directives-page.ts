@@ -16,7 +16,7 @@ const MOVED: [subject: string, names: RegExp][] = [
   ],
   ['Cluster and Sentinel clients', /^(cluster-(enabled|commands|redirects|preferred.*)|sentinel-.*|availability-.*)$/],
   ['Clients', /^shortest-doubles$/],
-  ['Files of Redis', /^(preload-file|dbfilename|append(file|dir)name|aof-load-truncated)$/],
+  ['Files of Redis', /^(preload-file|dbfilename|append(file|dir)name|aof-load-.*|rdbchecksum)$/],
 ];
 
 /** The subjects in the order of the page, each with the sentence that introduces it. */
@@ -27,7 +27,7 @@ const SUBJECTS: Record<string, string> = {
   Security: '[SECURITY.md](../SECURITY.md) explains passwords and users.',
   Data: 'These directives say where a node keeps its data, and for how long.',
   'Files of Redis':
-    'These directives matter only when a server [takes over the directory](../MIGRATING.md#take-over-a-directory) of a Redis.',
+    'These directives matter only when a server [takes over the directory](../MIGRATING.md#take-over-a-directory) of a Redis. `appendonly` then chooses between the snapshot and the append-only files.',
   Memory: '[CLUSTER.md](../CLUSTER.md#which-machine) helps you to size a machine.',
   Clients: '[LIMITS.md](LIMITS.md) lists the other limits that a client can meet.',
   Scripts: '[CONSISTENCY.md](../CONSISTENCY.md) says what a script can rely on.',
@@ -60,6 +60,7 @@ const FORMS = new Map<forms.Form, string>([
   [forms.slotMetrics, '`yes`, `no`, or any of `cpu`, `net` and `mem`'],
   [forms.preloadFile, '`rdb:PATH` or `aof:PATH`'],
   [forms.locale, 'the name of a locale'],
+  [forms.savePoints, 'pairs of `SECONDS CHANGES`, or empty'],
 ]);
 
 const refusalOf = (directive: Directive, text: string) => forms.readValue(directive, text).refusal ?? '';
@@ -188,7 +189,5 @@ export function directivesPage(): string {
     ]),
     paragraph(`A \`loadmodule\` line that names \`rejson.so\`, \`redisbloom.so\` or \`redisearch.so\` is ignored. One that
       names \`redistimeseries.so\` is ignored with a warning.`),
-    paragraph(`In a [takeover](../MIGRATING.md#take-over-a-directory), \`appendonly\` still chooses between the snapshot
-      and the append-only files of Redis.`),
   ]);
 }

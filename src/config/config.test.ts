@@ -104,10 +104,9 @@ test('values are read as Redis reads them', () => {
 });
 
 test('what a stock redis.conf says but is not done is a warning', () => {
-  const config = read('daemonize yes\nappendonly no\n');
+  const config = read('daemonize yes\n');
   assert.equal(config.get('daemonize'), 'no');
-  assert.equal(config.get('appendonly'), 'yes');
-  assert.equal(config.warnings.length, 2);
+  assert.equal(config.warnings.length, 1);
 });
 
 test('errors in files name the line', () => {

@@ -99,10 +99,10 @@ export class Config {
   userLines: () => string[] = () => [];
   /** What `rename-command` says, in order: each has a name and its new one. */
   readonly renames: Setting[] = [];
-  /** True if the Redis that these settings were written for loads append-only files; null if they don't say. */
-  saysAppendOnly: boolean | null = null;
 
   private readonly given = new Set<Directive>();
+  /** The values that `derive` has replaced. */
+  private readonly beforeDerived = new Map<Directive, string>();
   /** The values that variables have given. `CONFIG REWRITE` omits them, or the file would override their next values. */
   private readonly ofVariables = new Map<Directive, string>();
   /** The names of the users that included files declare. */
@@ -163,7 +163,6 @@ export class Config {
     if (name === 'linearizable-keys' && words.length > 1 && words.some((word) => word === '' || word.includes(' ')))
       throw problem(setting.where, 'a prefix must not be empty or have a space in it');
     const text = words.join(' ');
-    if (name === 'appendonly') this.saysAppendOnly = text.toLowerCase() === 'yes';
     const tolerated = directive.tolerated;
     if (tolerated?.values.includes(text.toLowerCase())) {
       this.warnings.push(`${setting.where}: ${name} ${text}: ${tolerated.why}`);
@@ -222,6 +221,22 @@ export class Config {
   /** Sets a directive to a value that the server has put into effect by itself. No listener is called. */
   reflect(name: string, text: string): void {
     put(this.slot(name), text);
+  }
+
+  /** Sets a directive to a value that follows from other directives. `CONFIG REWRITE` still writes the former value. */
+  derive(name: string, text: string): void {
+    const slot = this.slot(name);
+    this.beforeDerived.set(slot.directive, this.textToWrite(slot.directive));
+    put(slot, text);
+  }
+
+  /** Returns the value that the file or the command line gives, whatever was derived since, or null if they give none. */
+  stated(name: string): string | null {
+    return this.isGiven(name) ? this.textToWrite(this.slot(name).directive) : null;
+  }
+
+  private textToWrite(directive: Directive): string {
+    return this.beforeDerived.get(directive) ?? this.get(directive.name);
   }
 
   /** Returns true if the file or the command line sets this directive. */
@@ -299,6 +314,8 @@ export class Config {
       for (const [slot] of changed) this.announce(slot);
       return refusal(name, why);
     }
+    for (const { directive } of named.values())
+      if (directive.changeable === 'run') this.beforeDerived.delete(directive);
     return null;
   }
 
@@ -357,8 +374,7 @@ export class Config {
       }
     }
     const added = DIRECTIVES.filter(
-      (d) =>
-        !written.has(d) && (this.given.has(d) || this.included.has(d) || this.slots.get(d.name)!.text !== d.initial),
+      (d) => !written.has(d) && (this.given.has(d) || this.included.has(d) || this.textToWrite(d) !== d.initial),
     );
     if (added.length + users.length > 0) {
       if (!lines.includes(REWRITE_MARK)) out.push(REWRITE_MARK);
@@ -376,7 +392,7 @@ export class Config {
   }
 
   private textFor(directive: Directive): string[] {
-    const { text } = this.slots.get(directive.name)!;
+    const text = this.textToWrite(directive);
     if (directive.name === 'client-output-buffer-limit') {
       const words = text.split(' ');
       const lines: string[] = [];

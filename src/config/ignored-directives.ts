@@ -62,6 +62,7 @@ const FILTER_DEFAULTS = 'the defaults of Bloom filters are fixed: create other f
 const redisWays = someOf('default', 'save', 'nosave', 'now', 'force');
 /** `safe` and `failover` are Valkey's, and are about replicas. */
 const shutdownWays: Form = (t) => redisWays(t.replace(/\b(safe|failover)\b/gi, 'default'));
+const SHUTDOWN_WAYS = 'Accepted; a stop is always clean. The word save counts as a save point does.';
 
 export const IDLE_SECTIONS: Record<string, Row[]> = {
   'Redis files and replicas: accepted so that a redis.conf works; most have no effect': [
@@ -73,7 +74,13 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'Name of the Redis snapshot in dir that the first start takes over. Gramme writes no such file.',
     ],
     ['rdbcompression', 'yes', 'run', yesNo, 'Accepted.'],
-    ['rdbchecksum', 'yes', 'start', yesNo, 'Accepted.'],
+    [
+      'rdbchecksum',
+      'yes',
+      'start',
+      yesNo,
+      'With no, the first start takes over a snapshot of Redis even if its checksum is wrong.',
+    ],
     ['rdb-del-sync-files', 'no', 'run', yesNo, 'Accepted.'],
     ['rdb-save-incremental-fsync', 'yes', 'run', yesNo, 'Accepted.'],
     [
@@ -105,6 +112,13 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'run',
       yesNo,
       'With yes, the first start takes over the append-only files of Redis even if the last one is truncated.',
+    ],
+    [
+      'aof-load-corrupt-tail-max-size',
+      '0',
+      'run',
+      size,
+      'The first start takes over the append-only files of Redis even if the last one has a damaged end of fewer bytes than this.',
     ],
     ['aof-use-rdb-preamble', 'yes', 'run', yesNo, 'Accepted.'],
     ['aof-timestamp-enabled', 'no', 'run', yesNo, 'Accepted; every event carries its time.'],
@@ -194,8 +208,8 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       file,
     ],
     ['shutdown-timeout', '10', 'run', count, 'Accepted; there are no replicas to wait for.'],
-    ['shutdown-on-sigint', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
-    ['shutdown-on-sigterm', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
+    ['shutdown-on-sigint', 'default', 'run', shutdownWays, SHUTDOWN_WAYS, several],
+    ['shutdown-on-sigterm', 'default', 'run', shutdownWays, SHUTDOWN_WAYS, several],
     ...withoutEffect('run', {
       'active-defrag-cycle-max': ['25', integer(1n, 99n)],
       'active-defrag-cycle-min': ['1', integer(1n, 99n)],
@@ -228,7 +242,6 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'tls-session-cache-timeout': ['300', count],
       'tls-session-caching': ['yes', yesNo],
       // since Redis 7.4
-      'aof-load-corrupt-tail-max-size': ['0', size],
       'array-slice-size': ['4096', integer(256n, 65536n)],
       'array-sparse-kmax': ['10', integer(0n, 256n)],
       'array-sparse-kmin': ['5', integer(0n, 256n)],

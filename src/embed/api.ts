@@ -10,9 +10,9 @@ export type DirectiveValue = string | number | boolean | readonly (string | numb
 export interface Directives {
   /** TCP port. Without it, or with 0, any free one. */
   port?: number;
-  /** `memory` (the default here) or `sqlite`: files in `dir`. */
+  /** `sqlite` keeps the data in files, and is the default if `dir` is given. Otherwise the default is `memory`. */
   engine?: 'memory' | 'sqlite';
-  /** Directory of the files, with `engine: 'sqlite'`. */
+  /** Directory in which the server keeps its data. */
   dir?: string;
   /** Password that clients must give. */
   requirepass?: string;

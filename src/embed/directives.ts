@@ -1,7 +1,9 @@
 /** Builds an embedded server's configuration from the object of directives that a program passes, with defaults. */
 
 import { addressOf } from '../base/address.ts';
+import { GrammeError } from '../base/errors.ts';
 import { asBytes, Config, SECRET, type Setting } from '../config/config.ts';
+import { lineThatAsksForDisk } from '../config/persistence.ts';
 import { type OpenLog, openLog } from '../platform/os/log.ts';
 import { bindsOf } from '../server/client-ports.ts';
 import type { Directives, DirectiveValue } from './api.ts';
@@ -17,17 +19,27 @@ function words(value: DirectiveValue): string[] {
   return typeof value === 'object' ? value.map(String) : [String(value)];
 }
 
-/** Throws CONFIG if a configuration file would be refused. */
+/** Throws CONFIG if a configuration file would be refused, or if the directives ask for data on disk without a `dir`. */
 export function configOf(...given: readonly Directives[]): Config {
-  const all: Directives = Object.assign({ engine: 'memory', bind: HOST }, ...given);
+  const all: Directives = Object.assign({ bind: HOST }, ...given);
+  const asked = new Config(settingsOf(all));
+  if (!asked.isGiven('engine') && !asked.isGiven('dir')) {
+    const line = lineThatAsksForDisk(asked);
+    if (line !== null) throw new GrammeError('CONFIG', `${line} asks for data on disk, which needs start() with a dir`);
+    all.engine = 'memory';
+  }
   if (all.engine === 'memory') all['cluster-partitions'] ??= PARTITIONS;
+  return new Config(settingsOf(all));
+}
+
+function settingsOf(directives: Directives): Setting[] {
   const settings: Setting[] = [];
-  for (const [name, value] of Object.entries(all))
+  for (const [name, value] of Object.entries(directives))
     if (value !== undefined) {
       const where = SECRET.test(name) ? name : `${name}: ${String(value)}`;
       settings.push({ name, values: words(value).map((word) => asBytes(name, word)), where });
     }
-  return new Config(settings);
+  return settings;
 }
 
 /** Silent, unless the directives say something about the log. */

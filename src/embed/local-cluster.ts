@@ -12,6 +12,7 @@ import { GrammeError } from '../base/errors.ts';
 import { isRtt, MAX_RTT_MS } from '../cli/relay.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { whyGroupsNotReady } from '../cluster/group-status.ts';
+import { chooseEngine } from '../config/persistence.ts';
 import type { OpenLog } from '../platform/os/log.ts';
 import { digestOf } from '../store/digest.ts';
 import { MemoryEngine } from '../store/engine/memory-engine.ts';
@@ -75,7 +76,11 @@ export class LocalCluster implements RunningCluster {
   static async start(shape: number | ClusterShape, directives: Directives): Promise<LocalCluster> {
     const sites = sitesOfNodes(shape);
     const asked = configOf(directives);
-    if (asked.get('engine') !== 'memory') throw new GrammeError('CONFIG', 'a cluster in one process is in memory');
+    if (asked.get('engine') !== 'memory')
+      throw new GrammeError(
+        'CONFIG',
+        `a cluster in one process is in memory, and keeps nothing in ${asked.get('dir')}`,
+      );
     if (![HOST, 'localhost'].includes(hostOf(asked))) throw new GrammeError('CONFIG', `bind: the nodes need ${HOST}`);
     if (Number(directives.port)) throw new GrammeError('CONFIG', 'port: each node has one of its own');
     const cluster = new LocalCluster(logOf(directives, asked));
@@ -119,7 +124,9 @@ export class LocalCluster implements RunningCluster {
   private async open(place: Place): Promise<void> {
     const { node } = place;
     node.transport.detour = (port) => this.network?.detour(this.places.indexOf(place), port) ?? null;
-    await node.start(configOf(place.directives), place.engine, this.log);
+    const config = configOf(place.directives);
+    chooseEngine(config, () => false, this.log);
+    await node.start(config, place.engine, this.log);
     place.id = node.server.nodeId;
     this.applyCuts();
     await node.ready();

@@ -6,7 +6,6 @@
  * written.
  */
 import * as fs from 'node:fs';
-import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { isTooNew } from '../../rdb/encoding.ts';
 import { ByteStream, EarlyEndError } from '../client/byte-stream.ts';
 import type { TargetWriter } from '../copy/target-writer.ts';
@@ -16,12 +15,10 @@ import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';
 import type { RedisFile } from '../redis-files/manifest.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import { HEAD_BYTES, readSnapshot, type SnapshotPart, versionIn } from '../redis-files/rdb-reader.ts';
+import { FormatError, readCommand, readCommandAsRedis } from './aof-commands.ts';
 import type { OwnKeys } from './own-keys.ts';
 
 const READ_BYTES = 1024 * 1024;
-const STAR = 0x2a;
-const DOLLAR = 0x24;
-const HASH = 0x23;
 /** Matches the start of a file of commands, which is a command or a timestamp, even if it is only partly written. */
 const COMMANDS = /^(\*(\d|$)|#(TS:|T?S?$))/;
 const SHORT_TRIM =
@@ -30,7 +27,14 @@ const SHORT_TRIM =
 export interface AofOptions {
   /** True if the last file may end in the middle of a command, as with `aof-load-truncated yes`. */
   mayBeCut: boolean;
-  /** True if the result need only be what Redis would load, so that a fault of Redis's log is only a warning. */
+  /** The last file may end with fewer than this many damaged bytes, as with `aof-load-corrupt-tail-max-size`. */
+  corruptTailBytes: number;
+  /** True if the checksum of a snapshot must hold, as with `rdbchecksum yes`. */
+  checksSum: boolean;
+  /**
+   * True if the result must be what Redis would load. The files are then parsed as Redis parses them, and a fault of
+   * Redis's log is only a warning.
+   */
   isRestart?: true;
   /** Returns the original name of a command that the server has renamed with `rename-command`. */
   usualName(name: string): string;
@@ -38,16 +42,21 @@ export interface AofOptions {
   readOwnKeys?(): Promise<OwnKeys | null>;
 }
 
-export const AS_USUAL: AofOptions = { mayBeCut: true, usualName: (name) => name };
+export const AS_USUAL: AofOptions = { mayBeCut: true, corruptTailBytes: 0, checksSum: true, usualName: (name) => name };
 
 /** The end of a file that is not a whole command or transaction, because the server died while writing it. */
 interface TruncatedTail {
   cutAt: number;
   size: number;
+  /** True if the end has bytes that are no command, and false if it is only incomplete. */
+  isCorrupt: boolean;
 }
 
 /** One unit of an append-only file: part of a snapshot, a single command, a transaction, or a truncated end. */
 type AofItem = SnapshotPart | { command: string[] } | { transaction: string[][] } | TruncatedTail;
+
+const endOf = ({ isCorrupt }: TruncatedTail) =>
+  isCorrupt ? 'has a damaged end' : 'ends in the middle of a command or transaction';
 
 const commandsIn = (part: AofItem) =>
   'command' in part ? [part.command] : 'transaction' in part ? part.transaction : [];
@@ -102,9 +111,9 @@ async function check(
         else if (/^(rename|copy)/i.test(args[0]) && trimmed.has(args[1])) trimmed.add(args[2]);
       }
       if ('key' in part) yield `${JSON.stringify(part.key)} of database ${part.db}`;
-      if (!('cutAt' in part) || (isLast && how.mayBeCut)) continue;
+      if (!('cutAt' in part) || (isLast && (part.isCorrupt || how.mayBeCut))) continue;
       const why = isLast ? 'aof-load-truncated is no' : 'other files follow';
-      throw new Error(`it ends in the middle of a command or transaction, at byte ${part.cutAt}, and ${why}`);
+      throw new Error(`it ${endOf(part)}, at byte ${part.cutAt}, and ${why}`);
     }
   });
   if (twice !== null) throw new Error(`it is damaged: the key ${twice} is in it twice`);
@@ -123,7 +132,7 @@ async function importFile(
       await targetWriter.writeItem(part);
     else if ('cutAt' in part)
       targetWriter.say(
-        `${one.file} ends in the middle of a command or transaction: its last ${part.size - part.cutAt} bytes are left out, as Redis would`,
+        `${one.file} ${endOf(part)}: its last ${part.size - part.cutAt} bytes are left out, as Redis would`,
       );
     else {
       if (!hasBegun) {
@@ -157,14 +166,17 @@ async function* partsOf({ file, isSnapshot }: RedisFile, how: AofOptions): Async
   const hasSnapshot = versionIn(head) !== null;
   if (size === 0 && isSnapshot) throw new Error('it is empty');
   if (size === 0) return;
-  if (!hasSnapshot && !COMMANDS.test(head))
+  if (!hasSnapshot && how.isRestart && isSnapshot) throw new Error('it is not a snapshot of Redis or Valkey');
+  if (!hasSnapshot && !how.isRestart && !COMMANDS.test(head))
     throw new Error('it is neither a snapshot of Redis or Valkey nor an append-only file');
   const stream = fs.createReadStream(file, { highWaterMark: READ_BYTES });
   try {
     const input = new ByteStream(stream);
-    if (hasSnapshot) yield* readSnapshot(input, true);
-    // Redis ignores whatever follows the checksum of a dump.rdb, so that part is read only if it looks like commands.
-    if (!isSnapshot || COMMANDS.test(textAt(file, input.consumedBytes))) yield* commandsOf(input, size, how);
+    if (hasSnapshot) yield* readSnapshot(input, true, how.checksSum);
+    // Redis ignores whatever follows the checksum of a dump.rdb. The tool knows a snapshot only by its name, so it reads
+    // that part if it looks like commands.
+    const hasCommands = !isSnapshot || (!how.isRestart && COMMANDS.test(textAt(file, input.consumedBytes)));
+    if (hasCommands) yield* commandsOf(input, size, how);
   } finally {
     stream.destroy();
   }
@@ -173,14 +185,25 @@ async function* partsOf({ file, isSnapshot }: RedisFile, how: AofOptions): Async
 async function* commandsOf(input: ByteStream, size: number, how: AofOptions): AsyncGenerator<AofItem> {
   let transaction: string[][] | null = null;
   let whole = input.consumedBytes;
+  // Redis measures a damaged end from the last command, even one within a transaction, or else from the file's start.
+  let lastCommandEnd = 0;
+  let isCorrupt = false;
   while (input.consumedBytes < size) {
     const at = input.consumedBytes;
-    const command = await input.parse(readCommand).catch((error: Error) => {
-      if (error instanceof EarlyEndError) return null;
-      throw error instanceof DamagedFileError ? new Error(`it is damaged at byte ${at}`) : error;
-    });
+    const command = await input
+      .parse(how.isRestart ? (r) => readCommandAsRedis(r, size - at) : readCommand)
+      .catch((error: Error) => {
+        if (error instanceof EarlyEndError) return null;
+        if (!(error instanceof FormatError)) throw error;
+        const tailBytes = size - lastCommandEnd;
+        isCorrupt = tailBytes < how.corruptTailBytes;
+        if (isCorrupt) return null;
+        const advice = `. To leave out its last ${tailBytes} bytes, set aof-load-corrupt-tail-max-size above that number`;
+        throw new Error(`it is damaged at byte ${at}${how.isRestart && lastCommandEnd > 0 ? advice : ''}`);
+      });
     if (command === null) break;
     if (command.length > 0) {
+      lastCommandEnd = input.consumedBytes;
       command[0] = how.usualName(command[0]);
       const name = command[0].toLowerCase();
       if (name === 'multi' && transaction === null) transaction = [];
@@ -193,37 +216,5 @@ async function* commandsOf(input: ByteStream, size: number, how: AofOptions): As
     }
     if (transaction === null) whole = input.consumedBytes;
   }
-  if (whole < size) yield { cutAt: whole, size };
-}
-
-class DamagedFileError extends Error {}
-
-/** Reads the next command. Returns an empty list for an annotation, such as a timestamp. */
-function readCommand(r: ByteReader): string[] {
-  const kind = r.u8();
-  if (kind === HASH) {
-    readLine(r);
-    return [];
-  }
-  if (kind !== STAR) throw new DamagedFileError();
-  const args: string[] = [];
-  const count = numberIn(readLine(r));
-  if (count === 0) throw new DamagedFileError();
-  for (let left = count; left > 0; left--) {
-    if (r.u8() !== DOLLAR) throw new DamagedFileError();
-    args.push(r.rawStr(numberIn(readLine(r))));
-    if (r.rawStr(2) !== '\r\n') throw new DamagedFileError();
-  }
-  return args;
-}
-
-function readLine(r: ByteReader): string {
-  const end = r.buf.indexOf(0x0a, r.pos);
-  if (end < 0) throw new TruncatedError();
-  return r.rawStr(end + 1 - r.pos);
-}
-
-function numberIn(text: string): number {
-  if (!/^\d+\r\n$/.test(text)) throw new DamagedFileError();
-  return Number(text);
+  if (whole < size) yield { cutAt: whole, size, isCorrupt };
 }

@@ -40,6 +40,15 @@ function manifestIn(folder: string): string {
 }
 
 function listedIn(manifest: string): RedisFile[] {
+  return namesIn(manifest).map((name) => {
+    const file = path.join(path.dirname(manifest), name);
+    if (!fs.existsSync(file)) throw new Error(`${file} is missing, and ${path.basename(manifest)} names it`);
+    return { file, isSnapshot: false };
+  });
+}
+
+/** Returns the names of the files that a manifest lists, in the order in which Redis loads them. */
+export function namesIn(manifest: string): string[] {
   const damaged = (why: string) => new Error(`${manifest} is damaged: ${why}`);
   const lines = fs.readFileSync(manifest, 'utf8').split('\n');
   const rest = lines.pop()!;
@@ -59,11 +68,7 @@ function listedIn(manifest: string): RedisFile[] {
   }
   if (bases.length > 1) throw damaged('it names more than one base');
   if (bases.length + increments.length === 0) throw damaged('it names no files');
-  return [...bases, ...increments].map((name) => {
-    const file = path.join(path.dirname(manifest), name);
-    if (!fs.existsSync(file)) throw new Error(`${file} is missing, and ${path.basename(manifest)} names it`);
-    return { file, isSnapshot: false };
-  });
+  return [...bases, ...increments];
 }
 
 /** Parses a line of the manifest, which has name-value pairs in any order. Later Redis releases add more pairs. */

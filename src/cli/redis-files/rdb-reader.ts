@@ -103,8 +103,13 @@ export const HEAD_BYTES = 9;
  * @param input a stream at the start of the snapshot; afterwards it is right behind the snapshot
  * @param triesLater true to read a version that Gramme does not know. The snapshot is then safe only if it is read to
  *   its end without an error, so the caller must have done that once before it writes anything.
+ * @param checksSum false to ignore the checksum of a known version, as with `rdbchecksum no`
  */
-export async function* readSnapshot(input: ByteStream, triesLater = false): AsyncGenerator<SnapshotPart> {
+export async function* readSnapshot(
+  input: ByteStream,
+  triesLater = false,
+  checksSum = true,
+): AsyncGenerator<SnapshotPart> {
   const head = await input.parse((r) => r.rawStr(HEAD_BYTES));
   const version = versionIn(head);
   if (version === null) throw new Error('this is not a snapshot of a Redis or Valkey server');
@@ -112,7 +117,7 @@ export async function* readSnapshot(input: ByteStream, triesLater = false): Asyn
   if (version === 0 || (isLater && !triesLater) || head.startsWith('VALKEY') !== version >= VALKEY_RDB_VERSION)
     throw new UnknownFormatError(`the format ${head} is unknown`);
   try {
-    yield* readParts(input, head, version);
+    yield* readParts(input, head, version, checksSum || isLater);
   } catch (error) {
     if (!isLater || (error as NodeJS.ErrnoException).syscall !== undefined) throw error;
     const why = error instanceof UnknownFormatError ? error.why : (error as Error).message;
@@ -120,7 +125,12 @@ export async function* readSnapshot(input: ByteStream, triesLater = false): Asyn
   }
 }
 
-async function* readParts(input: ByteStream, head: string, version: number): AsyncGenerator<SnapshotPart> {
+async function* readParts(
+  input: ByteStream,
+  head: string,
+  version: number,
+  checksSum: boolean,
+): AsyncGenerator<SnapshotPart> {
   const isLater = isTooNew(version);
   const templates = new HashTemplates();
   let crc = crc64(Buffer.from(head, 'latin1'));
@@ -135,7 +145,8 @@ async function* readParts(input: ByteStream, head: string, version: number): Asy
   for (;;) {
     const part = await input.parse(next);
     if (part === null) {
-      if (version >= CHECKSUM_VERSION) await input.parse((r) => expectChecksum(r, crc, isLater));
+      if (version >= CHECKSUM_VERSION)
+        await input.parse((r) => (checksSum ? expectChecksum(r, crc, isLater) : r.skip(8)));
       return;
     }
     if ('db' in part) db = part.db;

@@ -61,7 +61,7 @@ function shutdown(c: CommandContext): void {
   if ((options.has('save') && options.has('nosave')) || (options.has('abort') && options.size > 1)) throw SYNTAX_ERROR;
   if (options.has('abort')) throw NO_SHUTDOWN;
   // As in Redis, a save that was asked for and fails keeps the server running, unless FORCE is given.
-  if (options.has('save') && !options.has('force')) refuseBesideLeftovers(c);
+  if (options.has('save') && !options.has('force')) mustLast(c);
   server
     .shutdown({ requester: c.client, isUrgent: options.has('now') })
     .catch((error: unknown) => server.log.error({ error: String(error) }, 'SHUTDOWN failed'));
