@@ -172,7 +172,7 @@ async function importOnce(server: GrammeServer, directory: string, left: readonl
   store.loss.tell();
 }
 
-/** Imports Redis's files into a server without a disk. Such a server can't record a loss, so it does not start with one. */
+/** Imports Redis's files into a server without a disk. It can't record a loss, so it does not start with one. */
 async function importIntoMemory(server: GrammeServer, left: readonly RedisData[]): Promise<void> {
   const targetWriter = await takeOverFiles(server, left).catch((error: Error) => {
     throw cannotTakeOver(error.message);

@@ -230,7 +230,7 @@ export class Config {
     put(slot, text);
   }
 
-  /** Returns the value that the file or the command line gives, whatever was derived since, or null if they give none. */
+  /** Returns the value that the file or the command line gives, whatever was derived since, or else null. */
   stated(name: string): string | null {
     return this.isGiven(name) ? this.textToWrite(this.slot(name).directive) : null;
   }

@@ -19,7 +19,7 @@ function words(value: DirectiveValue): string[] {
   return typeof value === 'object' ? value.map(String) : [String(value)];
 }
 
-/** Throws CONFIG if a configuration file would be refused, or if the directives ask for data on disk without a `dir`. */
+/** Throws CONFIG if a configuration file would be refused, or if data on disk is asked for without a `dir`. */
 export function configOf(...given: readonly Directives[]): Config {
   const all: Directives = Object.assign({ bind: HOST }, ...given);
   const asked = new Config(settingsOf(all));

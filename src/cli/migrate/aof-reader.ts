@@ -173,7 +173,7 @@ async function* partsOf({ file, isSnapshot }: RedisFile, how: AofOptions): Async
   try {
     const input = new ByteStream(stream);
     if (hasSnapshot) yield* readSnapshot(input, true, how.checksSum);
-    // Redis ignores whatever follows the checksum of a dump.rdb. The tool knows a snapshot only by its name, so it reads
+    // Redis ignores whatever follows the checksum of a dump.rdb. The tool only guesses the kind of a file, so it reads
     // that part if it looks like commands.
     const hasCommands = !isSnapshot || (!how.isRestart && COMMANDS.test(textAt(file, input.consumedBytes)));
     if (hasCommands) yield* commandsOf(input, size, how);
