@@ -43,7 +43,7 @@ test('it waits for the other members, for hints and for transfers', () => {
     'b holds 2 hints for c',
     'this node holds 1 hint for b',
   ]);
-  assert.deepEqual(why({ a: { member: false, leaving: true, info: { partitions_stray: '1' } } }, { moving: 2 }), [
+  assert.deepEqual(why({ a: { member: false, leaving: true, info: { partitions_owed: '1' } } }, { moving: 2 }), [
     'this node has yet to hand over keys of 1 partition',
     '2 partitions in transfer',
   ]);

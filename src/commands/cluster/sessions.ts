@@ -3,7 +3,6 @@ import { NOT_AN_INTEGER, RESERVED_CHANNEL, ReplyError } from '../../base/errors.
 import { markOf } from '../../connection/stamp.ts';
 import { CHANNEL, PROGRAM_WRITES } from '../../connection/subscriptions.ts';
 import { Argv } from '../../resp/argv.ts';
-import { resetConnection } from '../connection/connection.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { refusalOf, rightsOf } from '../core/permission.ts';
@@ -55,9 +54,7 @@ function resume({ argv, client, server, out }: CommandContext): void {
   server.channels.resume(client, argv.str(2), (coverage) => out.simple(coverage));
 }
 
-function newClient(c: CommandContext): void {
-  const { client, server } = c;
-  resetConnection(c);
+function newClient({ client, server }: CommandContext): void {
   for (const field of ['libName', 'libVersion'] as const)
     client[field] = server.connectionMemory.rename(client, client[field], '');
   if (server.renewClient(client)) server.push(client, (out) => out.ok());
@@ -71,7 +68,7 @@ export const sessionSubcommands: CommandSpec[] = [
     flags: [...FLAGS, 'no_auth', 'fast'],
     categories: ['connection'],
     summary:
-      'Treats the connection as one that has just been accepted, with a new id, so that a proxy can use it again.',
+      'Follows RESET, and gives the connection a new id and the login of a new connection, so that a proxy can use it again.',
     handler: newClient,
   }),
   dynamoCommand({

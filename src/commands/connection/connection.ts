@@ -117,8 +117,7 @@ function quit(c: CommandContext): void {
   c.server.closeClient(c.client, true);
 }
 
-/** Undoes what a program can have done to its connection, apart from the name of its library. */
-export function resetConnection(c: CommandContext): void {
+function reset(c: CommandContext): void {
   const { client, server } = c;
   server.monitors.delete(client);
   client.isMonitor = false;
@@ -137,12 +136,8 @@ export function resetConnection(c: CommandContext): void {
   client.replyMode = REPLY_ON;
   server.users.beginAsDefault(client);
   setProtocol(c, 2);
-}
-
-function reset(c: CommandContext): void {
-  resetConnection(c);
   // The reply is pushed, so that it is sent even if the client had turned replies off.
-  c.server.push(c.client, (out) => out.simple('RESET'));
+  server.push(client, (out) => out.simple('RESET'));
 }
 
 const ALWAYS = ['noscript', 'loading', 'stale', 'fast', 'no_auth', 'allow_busy'] as const;

@@ -93,6 +93,7 @@ export class Connections {
     clients.delete(client.id);
     client.renew(this.nextId(server.clock.now()), server.clock.now());
     clients.set(client.id, client);
+    server.users.beginAsDefault(client);
     return true;
   }
 

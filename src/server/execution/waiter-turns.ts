@@ -7,13 +7,21 @@
  *
  * In a cluster a turn has a time limit, because the waiter's node may be slow or paused.
  */
-import type { Command } from '../../commands/core/table.ts';
+import type { Command, CommandTable } from '../../commands/core/table.ts';
 import type { Client } from '../../connection/client.ts';
+import type { Clock, Timers } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { isInternal, isRerun } from './internal-client.ts';
-import type { Runner, Ticket } from './runner.ts';
 
-type RunnerView = Pick<Runner, 'table' | 'clock' | 'timers' | 'suspend' | 'retry' | 'dbOf'>;
+/** The part of `Runner` that turns use. */
+interface RunnerView<Ticket> {
+  readonly table: CommandTable;
+  readonly clock: Clock;
+  readonly timers: Timers;
+  suspend(client: Client, argv: Argv, reason: 'woken_client'): Ticket;
+  retry(ticket: Ticket): void;
+  dbOf(argv: Argv, i: number): { readonly index: number };
+}
 
 /** The longest turn in a cluster, in ms. */
 export const TURN_MS = 250;
@@ -25,17 +33,17 @@ export const MAX_HELD_MS = 1000;
 
 export const nameOf = (db: number, key: string) => `${db}:${key}`;
 
-export class WaiterTurns<Waiter> {
+export class WaiterTurns<Waiter, Ticket> {
   /** The turns, oldest first, each with the name of its key and the monotonic time at which it began. */
   private readonly turns = new Map<Waiter, { name: string; at: number }>();
   /** The waiters that have a turn, oldest first, by the name of their key. */
   private readonly byKey = new Map<string, Set<Waiter>>();
   /** The commands that wait for each key, oldest first. */
   private readonly held = new Map<string, Set<Ticket>>();
-  private readonly runner: RunnerView;
+  private readonly runner: RunnerView<Ticket>;
   private readonly waiters: { readonly isAlone: boolean; serve(): void };
 
-  constructor(runner: RunnerView, waiters: { readonly isAlone: boolean; serve(): void }) {
+  constructor(runner: RunnerView<Ticket>, waiters: { readonly isAlone: boolean; serve(): void }) {
     this.runner = runner;
     this.waiters = waiters;
   }

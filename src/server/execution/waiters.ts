@@ -22,7 +22,7 @@ import { NONE, STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { InternalClient } from './internal-client.ts';
-import type { Runner } from './runner.ts';
+import type { Runner, Ticket } from './runner.ts';
 import { nameOf, WaiterTurns } from './waiter-turns.ts';
 
 type RunnerView = Pick<
@@ -96,7 +96,7 @@ const waiterName = (peer: Peer | null, id: number) => `${peer?.id ?? ''}/${id}`;
 export class Waiters {
   /** True if a key or database has changed and its waiters have not been checked yet. */
   isDue = false;
-  readonly turns: WaiterTurns<Waiter>;
+  readonly turns: WaiterTurns<Waiter, Ticket>;
   /** The waiters of each key, oldest first. The map's keys have the form `db:key`. */
   private readonly waiters = new Map<string, WaiterList>();
   /** The node that was last told about each key of this node's blocked commands. */
