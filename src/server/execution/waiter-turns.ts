@@ -23,6 +23,12 @@ interface RunnerView<Ticket> {
   dbOf(argv: Argv, i: number): { readonly index: number };
 }
 
+interface WaitersView<Waiter> {
+  readonly isAlone: boolean;
+  serve(): void;
+  onTurnsOver(last: Waiter): void;
+}
+
 /** The longest turn in a cluster, in ms. */
 export const TURN_MS = 250;
 /**
@@ -41,9 +47,9 @@ export class WaiterTurns<Waiter, Ticket> {
   /** The commands that wait for each key, oldest first. */
   private readonly held = new Map<string, Set<Ticket>>();
   private readonly runner: RunnerView<Ticket>;
-  private readonly waiters: { readonly isAlone: boolean; serve(): void };
+  private readonly waiters: WaitersView<Waiter>;
 
-  constructor(runner: RunnerView<Ticket>, waiters: { readonly isAlone: boolean; serve(): void }) {
+  constructor(runner: RunnerView<Ticket>, waiters: WaitersView<Waiter>) {
     this.runner = runner;
     this.waiters = waiters;
   }
@@ -71,6 +77,7 @@ export class WaiterTurns<Waiter, Ticket> {
     others.delete(waiter);
     if (others.size > 0) return;
     this.byKey.delete(name);
+    this.waiters.onTurnsOver(waiter);
     // A turn may end in the middle of a command, where no other can run.
     if (this.held.has(name)) this.runner.timers.endOfTick(() => this.release(name));
   }

@@ -79,6 +79,8 @@ class WaiterList extends Map<string, Waiter> {
    * memory, or because it had an element for a waiter then. Only such a key is read from disk for a check.
    */
   mayBeServed = false;
+  /** True if the last check has stopped at a waiter that must follow the present turns. */
+  awaitsTurns = false;
 
   add(waiter: Waiter): void {
     this.set(waiterName(waiter.peer, waiter.id), waiter);
@@ -139,7 +141,9 @@ export class Waiters {
   }
 
   /** Ends the turn of a waiter whose command has just run on this node. */
-  onWokenRan({ peer, onBehalfOf }: InternalClient, command: Command, argv: Argv): void {
+  onWokenRan({ peer, onBehalfOf }: InternalClient, command: Command, argv: Argv, hasFailed: boolean): void {
+    // After an error the command may go on waiting, which its node finds out first. `endTurns` then ends the turn.
+    if (hasFailed && peer === null) return;
     const names = this.turns.namesOf(command, argv);
     // A forwarded command does not name its waiter, but a node runs its woken commands in the order of their wake-ups.
     const oldestOn = (name: string) =>
@@ -290,7 +294,7 @@ export class Waiters {
       if (list.mayBeServed) void this.checkFromDisk(list, place);
       return;
     }
-    list.mayBeServed = false;
+    list.mayBeServed = list.awaitsTurns = false;
     const shard = keys.shard(place.db, place.slot);
     const o = shard.peek(key);
     if (o === undefined) {
@@ -323,10 +327,28 @@ export class Waiters {
         (stream !== null && this.wouldFindNothing(waiter, key, stream))
       )
         continue;
+      if (this.mustFollow(name, waiter)) {
+        list.awaitsTurns = list.mayBeServed = true;
+        return;
+      }
       this.wakeWaiter(waiter, versionToken);
       // The waiter's command may have taken the entries for which the next one waits.
       if (stream !== null && waiter.peer === null) stream = shard.peek(key)?.state?.itemsOf(STREAM) ?? null;
     }
+  }
+
+  /**
+   * Returns true if waking the waiter now would let it overtake one that has a turn. Waiters of other nodes share their
+   * round trip, and a reader of a stream does not wait for one.
+   */
+  private mustFollow(name: string, { peer, type }: Waiter): boolean {
+    const [first] = this.turns.on(name) ?? [];
+    return first !== undefined && (first.peer === null || (peer === null && type !== STREAM));
+  }
+
+  /** Goes on with the check of a key whose last turn has ended. */
+  onTurnsOver({ db, key }: Waiter): void {
+    if (this.waiters.get(nameOf(db, key))?.awaitsTurns) this.onKeyChange(db, key);
   }
 
   /** Loads a key without its items, and checks its waiters before the key can leave memory again. */

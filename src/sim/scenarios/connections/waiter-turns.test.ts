@@ -112,6 +112,21 @@ for (const [name, settings] of [
     return s.play(() => playCases(s));
   });
 
+test('a waiter at the lead does not overtake an older one at another node', () => {
+  const s = new GroupScene(3, { settings: DURABLE });
+  return s.play(async () => {
+    await s.time.sleep(2000);
+    const lead = leadOf(s);
+    const waiting = [];
+    for (const machine of [s.machines.find((one) => one !== lead)!, lead]) {
+      waiting.push(connectTo(s, machine)('BLPOP k 1'));
+      await s.time.sleep(100);
+    }
+    assert.deepEqual(await connectTo(s, lead)('RPUSH k a b c', 'LPOP k'), [3, 'c']);
+    assert.deepEqual(await Promise.all(waiting), [[['k', 'a']], [['k', 'b']]]);
+  });
+});
+
 test('a waiter whose node is paused holds the commands on its key only for its turn', () => {
   const s = new GroupScene(3, { settings: [LEAD] });
   return s.play(async () => {
