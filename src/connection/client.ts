@@ -260,6 +260,8 @@ export class Progress {
   runs = 0;
   /** The scripts that have been requested from other nodes. */
   readonly soughtScripts = new Set<string>();
+  /** True if a read quorum has confirmed this node's libraries for the command, and null if none was asked. */
+  areLibrariesConfirmed: boolean | null = null;
   /** The replies that earlier runs have waited for, keyed by the call's number within the script and its arguments. */
   readonly replies = new Map<string, Buffer | ReplyError>();
   /** The replies of a transaction's commands that can't be undone, by position. Such a command runs only once. */

@@ -22,6 +22,7 @@ import type { AllKeys } from './keyspace/all-keys.ts';
 import type { Endpoints } from './keyspace/endpoints.ts';
 import type { Flushes } from './keyspace/flushes.ts';
 import type { SiteOwnerCheck } from './keyspace/site-owner-check.ts';
+import type { DefinitionQuorum } from './metadata/definition-quorum.ts';
 import type { RepeatedChanges } from './metadata/repeated-changes.ts';
 import type { SettingsExchange } from './metadata/settings-exchange.ts';
 import type { Channels } from './pubsub/pubsub.ts';
@@ -182,6 +183,7 @@ export interface Server extends Meters, BasicPorts {
   readonly preferredNode: Pick<PreferredNode, 'id'> | null;
   /** Null unless `cluster-enabled` is set. */
   readonly repeatedChanges: RepeatedChanges | null;
+  readonly definitionQuorum: DefinitionQuorum;
   /** Replication with other sites; null for a node without peers. */
   readonly sites: Sites | null;
   readonly sharedSettings: SettingsExchange | null;

@@ -21,7 +21,9 @@ const SLOT_STEP_KEYS = 1000;
 /** The number of slots that ORDERBY returns without a LIMIT. */
 const DEFAULT_LIMIT = 16;
 
-function keysInSlot(server: Server, db: Database, slot: number, limit: number): Promise<string[]> {
+async function keysInSlot(server: Server, db: Database, slot: number, limit: number): Promise<string[]> {
+  // A node that is cut off from the slot's other replicas may still have keys that they have deleted.
+  await server.definitionQuorum.confirmRead(server.keys.partitionOf(slot));
   return server.store.regrouper.walk(() => scanSlot(server, db, slot, limit));
 }
 

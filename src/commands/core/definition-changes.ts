@@ -1,15 +1,41 @@
 /**
- * Runs a command that changes a library or an index. Under `cluster-enabled`, a command that is refused because another
- * master has just run it gets that master's reply instead (`services/metadata/repeated-changes`).
+ * Runs the commands that read or change libraries and indexes, with the quorums that keys have
+ * (`services/metadata/definition-quorum`).
+ *
+ * Under `cluster-enabled`, a change that is refused because another master has just made it gets that master's reply
+ * instead (`services/metadata/repeated-changes`).
  */
-import { ReplyError } from '../../base/errors.ts';
+import { ReplyError, RetryableError } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { type Change, digestOf } from '../../services/metadata/repeated-changes.ts';
+import { informed } from './barrier-replies.ts';
 import type { CommandContext } from './command.ts';
 
 /** A change that is in effect on this node. `saved` resolves when it is on disk and at the peers. */
 export interface BegunChange extends Change {
   readonly saved: Promise<unknown>;
+}
+
+/** Returns a promise that resolves when this node knows the changes that were made elsewhere, or null if it is alone. */
+export function readyToRead(c: CommandContext): Promise<void> | null {
+  const { definitionQuorum } = c.server;
+  return informed(c)?.then(() => definitionQuorum.confirmRead() ?? undefined) ?? null;
+}
+
+/** Like `readyToRead`, but the promise rejects if too few nodes respond to save a change. */
+export function readyToChange(c: CommandContext): Promise<void> | null {
+  const { definitionQuorum } = c.server;
+  return informed(c)?.then(() => definitionQuorum.confirmWrite()) ?? null;
+}
+
+/** Replies after `readyToRead`. Inside a transaction or script, replies at once with what this node knows. */
+export function replyWithDefinitions(c: CommandContext, reply: (out: ReplyWriter) => void): void {
+  const ready = c.whole === c.argv ? readyToRead(c) : null;
+  if (ready !== null) c.defer(ready.then(() => reply));
+  else {
+    c.server.definitionQuorum.mustReachReadQuorum();
+    reply(c.out);
+  }
 }
 
 /**
@@ -33,7 +59,8 @@ export function deferChange(
       if (ready !== null) await ready;
       change = make();
     } catch (error) {
-      const repeated = error instanceof ReplyError ? await repeats?.claim(digest) : null;
+      const mayBeRepeat = error instanceof ReplyError && !(error instanceof RetryableError);
+      const repeated = mayBeRepeat ? await repeats?.claim(digest) : null;
       if (repeated) return repeated;
       throw error;
     }

@@ -17,6 +17,7 @@ import type { KnownScript } from '../../services/scripting/script-store.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { NO_LEAVES } from '../../store/keyspace/database.ts';
 import { type CommandContext, type CommandSpec, RunAgain } from '../core/command.ts';
+import { needConfirmedLibraries } from './confirmed-libraries.ts';
 import { reachOfScript } from './reach.ts';
 import {
   asSent,
@@ -68,9 +69,11 @@ function bodyOf(c: CommandContext, how: By): Argv {
   const { argv, client, server } = c;
   const given = how === 'source' ? '' : nameAt(argv, 1);
   let sha = given;
-  // An earlier command of a transaction may load the function, so only the form of its name is checked there.
-  if (how === 'function' && !(client.transaction === null ? server.functions.find(sha) : FUNCTION_NAME.test(sha)))
-    throw NO_FUNCTION;
+  if (how === 'function' && server.functions.find(sha) === undefined) {
+    // An earlier command of a transaction may load the function, or this node may have missed its library.
+    const mayStillCome = client.transaction !== null || server.definitionQuorum.hasReadMinimum;
+    if (!mayStillCome || !FUNCTION_NAME.test(sha)) throw NO_FUNCTION;
+  }
   checkKeyCount(argv, how);
   let script: KnownScript | undefined;
   if (how === 'sha') {
@@ -157,6 +160,8 @@ function body(c: CommandContext, by: By, asReader: boolean): void {
   const sha = called.name;
   const isFunction = by === 'function';
   const isEval = by === 'source';
+  if (isFunction && c.whole === argv)
+    needConfirmedLibraries(c, keysOfBody(argv).length > 0 && server.functions.find(sha) !== undefined);
   const known = isFunction ? functionNamed(c, sha) : scripts.cache.use(sha, isEval);
   if (known === undefined) {
     const { client } = c;

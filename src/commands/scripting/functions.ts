@@ -7,10 +7,9 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import { subjectOf } from '../../services/metadata/repeated-changes.ts';
 import type { Library } from '../../services/scripting/functions.ts';
 import { wrongArguments } from '../core/args.ts';
-import { informed, replyInformed } from '../core/barrier-replies.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
-import { deferChange } from '../core/definition-changes.ts';
+import { deferChange, readyToChange, replyWithDefinitions } from '../core/definition-changes.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { arrayOf, replyValue, wordSet } from '../core/reply-values.ts';
 import { evaluating } from './eval.ts';
@@ -34,10 +33,11 @@ function change(c: CommandContext, decide: () => Plan): void {
   routing?.cluster.status.mustBeMember();
   const by = whoIs(c.client);
   if (c.whole !== c.argv) {
+    allKeys.mustHaveHomesToWrite();
     changeInTransaction(c, decide(), by);
     return;
   }
-  deferChange(c, 0, informed(c), () => {
+  deferChange(c, 0, readyToChange(c), () => {
     const { kept = [], gone = [], reply = null } = decide();
     const subjects = [...kept.map(({ name }) => name), ...gone].map((name) => subjectOf('library', name));
     return { subjects, reply, saved: functions.keep(kept, gone, by) };
@@ -106,7 +106,7 @@ function list(c: CommandContext): void {
   }
   const isShown = ({ name }: Library) => pattern === null || globMatch(pattern.toLowerCase(), name.toLowerCase());
   const { functions } = server;
-  replyInformed(c, (out) => writeLibraries(out, [...functions.libraries.values()].filter(isShown), withCode));
+  replyWithDefinitions(c, (out) => writeLibraries(out, [...functions.libraries.values()].filter(isShown), withCode));
 }
 
 function writeLibraries(out: ReplyWriter, shown: readonly Library[], withCode: boolean): void {
@@ -136,7 +136,7 @@ function stats(c: CommandContext): void {
 
 function dump(c: CommandContext): void {
   const { libraries } = c.server.functions;
-  replyInformed(c, (out) => {
+  replyWithDefinitions(c, (out) => {
     const payload = framePayload((w) => {
       for (const { source } of libraries.values()) {
         w.u8(RDB_FUNCTION);

@@ -20,6 +20,8 @@ class QueuedTraits {
   /** True if the command reports on the node that runs it, as INFO does. */
   readonly asksNode: boolean;
   readonly isScriptCommand: boolean;
+  /** True if the command calls, lists or changes functions, or lists search indexes. */
+  readonly usesDefinitions: boolean;
   /** True if the command may log in or change a user, so that later commands need their rights checked again. */
   readonly changesRights: boolean;
   /** True if the command copies or finds data, and so can write much more than its arguments hold. */
@@ -37,6 +39,7 @@ class QueuedTraits {
     this.concernsConnection = isOwn || isAcl || fullName === 'dynamo|sites' || spec.flags.includes('admin');
     this.asksNode = (group === 'server' || group === 'cluster') && !keyed && !write && !listsKeys && name !== 'time';
     this.isScriptCommand = fullName.startsWith('script|');
+    this.usesDefinitions = /^(?:fcall|function\||ft\.)/.test(fullName);
     this.changesRights = command.noAuth || isAcl;
     const copies = (spec.keys?.length ?? 0) > 1;
     this.mayWriteMore = copies || command.usesAnyKey || spec.findsKeys === true || command.follows;

@@ -19,6 +19,7 @@ import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { Abort, type CommandContext, family, type Part, RunAgain } from '../core/command.ts';
 import { refusalOf, rightsOf } from '../core/permission.ts';
 import type { Command, CommandTable } from '../core/table.ts';
+import { needConfirmedLibraries } from './confirmed-libraries.ts';
 import { callsBeforeTheirScript } from './later-scripts.ts';
 import { traitsOf } from './queued-traits.ts';
 import { isFlush, transactionNeedsRehearsal, WAITS_AFTER_FLUSH } from './rehearsal.ts';
@@ -175,6 +176,7 @@ function keysOfBody(argv: Argv, table: CommandTable): readonly number[] {
 
 const addsData = ({ command }: Part) => command.addsData;
 const mayWriteMore = ({ command }: Part) => traitsOf(command).mayWriteMore;
+const usesDefinitions = ({ command }: Part) => traitsOf(command).usesDefinitions;
 const takesPartialKeys = ({ command }: Part) => traitsOf(command).takesPartialKeys;
 
 function body(c: CommandContext): void {
@@ -182,6 +184,8 @@ function body(c: CommandContext): void {
   const transaction = TransactionBody.of(c.argv, c.table);
   const { parts, positions } = transaction;
   if (c.refusesNewData && parts.some(addsData)) throw DISK_IS_FULL;
+  if (c.server.definitionQuorum.hasReadMinimum && parts.some(usesDefinitions))
+    needConfirmedLibraries(c, positions.length > 0);
   const hasPartialKey = needAll(c, transaction);
   let isChanged = false;
   for (let k = 0; k < transaction.watchedCount; k++)

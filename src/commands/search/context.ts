@@ -7,8 +7,8 @@ import { ReplyError } from '../../base/errors.ts';
 import type { Indexer } from '../../search/index/indexer.ts';
 import { indexId } from '../../services/metadata/index-definitions.ts';
 import type { Access } from '../../services/search/messages.ts';
-import { informed } from '../core/barrier-replies.ts';
 import type { CommandContext } from '../core/command.ts';
+import { readyToRead } from '../core/definition-changes.ts';
 import { type Reply, replyValue } from '../core/reply-values.ts';
 
 /** Client libraries compare this exact text. */
@@ -32,17 +32,22 @@ export function accessOf({ client, table, argv }: CommandContext, needs: number)
 /**
  * Runs `work` on the index that has this name or alias. If the name is unknown, first waits for the peers, because its
  * definition may still be in flight.
+ * @param usesKeys false if `work` asks no other node, and so would not notice that this node is cut off
  */
 export function withIndex(
   c: CommandContext,
   name: string,
   missing: ReplyError,
   work: (id: string, indexer: Indexer) => Reply | Promise<Reply>,
+  usesKeys = true,
 ): void {
   c.server.allKeys.mustHaveJoined();
   const { indexes } = c.server.searches;
   const named = indexId(c.db, name);
-  const heard = indexes.resolve(named) === null ? informed(c) : null;
+  const quorum = c.server.definitionQuorum;
+  let heard: Promise<void> | null = null;
+  if (indexes.resolve(named) === null) heard = readyToRead(c);
+  else if (!usesKeys || !quorum.isConfirmed) heard = quorum.confirmRead();
   const reply = Promise.resolve(heard).then(() => {
     const id = indexes.resolve(named);
     if (id === null) throw missing;

@@ -7,10 +7,10 @@ import { bytesOfSchema, checkLanguage, type Definition, parseSchema } from '../.
 import type { Server } from '../../services/context.ts';
 import { bytesOfEntry, indexId, nameOfId } from '../../services/metadata/index-definitions.ts';
 import { subjectOf } from '../../services/metadata/repeated-changes.ts';
-import { informed, replyInformed } from '../core/barrier-replies.ts';
+import { informed } from '../core/barrier-replies.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';
-import { type BegunChange, deferChange } from '../core/definition-changes.ts';
+import { type BegunChange, deferChange, readyToChange, replyWithDefinitions } from '../core/definition-changes.ts';
 import { setOf } from '../core/reply-values.ts';
 import { accessOf, argumentsOf, UNKNOWN_INDEX, withIndex } from './context.ts';
 import { deleteDocuments } from './documents.ts';
@@ -42,16 +42,24 @@ function define({ searches }: Server, by: string, ids: readonly string[], value:
   return { subjects: ids.map((id) => subjectOf('index', id)), reply: null, saved };
 }
 
+function readyToDefine(c: CommandContext): Promise<void> | null {
+  c.server.allKeys.mustHaveJoined();
+  c.server.routing?.cluster.status.mustBeMember();
+  return readyToChange(c);
+}
+
 /**
  * Changes a definition, after this node has heard of the changes that were made at its peers.
  * @param decide returns the new definition, the name of an alias's index, or null to delete; it may throw
  */
-function change(c: CommandContext, decide: () => [id: string, value: Definition | string | null]): void {
+function change(
+  c: CommandContext,
+  decide: () => [id: string, value: Definition | string | null],
+  ready = readyToDefine(c),
+): void {
   const { server } = c;
   const by = whoIs(c.client);
-  server.allKeys.mustHaveJoined();
-  server.routing?.cluster.status.mustBeMember();
-  deferChange(c, c.db.index, informed(c), () => {
+  deferChange(c, c.db.index, ready, () => {
     const [id, value] = decide();
     if (value !== null) mustHaveRoom(server, id, value);
     return define(server, by, [id], value === null ? null : JSON.stringify(value));
@@ -59,24 +67,24 @@ function change(c: CommandContext, decide: () => [id: string, value: Definition 
 }
 
 export function create(c: CommandContext): void {
-  const { server } = c;
-  const { indexes } = server.searches;
+  const {
+    searches: { indexes },
+    definitionQuorum: quorum,
+  } = c.server;
   const args = argumentsOf(c, MAX_DEFINITION_BYTES);
   const id = indexId(c.db, c.argv.str(1));
-  // Some programs try to create their index before each write.
-  if (indexes.resolve(id) !== null) {
-    deferChange(c, c.db.index, null, () => {
-      throw EXISTS;
-    });
-    return;
-  }
-  const { language } = parseSchema(args);
-  if (language !== null) checkLanguage(language);
-  change(c, () => {
-    if (indexes.resolve(id) !== null) throw EXISTS;
+  const exists = () => indexes.resolve(id) !== null;
+  const decide = (): [string, Definition] => {
+    if (exists()) throw EXISTS;
+    const { language } = parseSchema(args);
+    if (language !== null) checkLanguage(language);
     if (indexes.size >= MAX_INDEXES) throw new ReplyError(`ERR there can be at most ${MAX_INDEXES} indexes`);
     return [id, args];
-  });
+  };
+  // Some programs try to create their index before each write, so the refusal waits for no more than a read quorum.
+  if (exists())
+    change(c, decide, quorum.confirmRead()?.then(() => (exists() ? undefined : quorum.confirmWrite())) ?? null);
+  else change(c, decide);
 }
 
 export function alter(c: CommandContext): void {
@@ -128,13 +136,13 @@ export function aliasdel(c: CommandContext): void {
 
 export function aliaslist(c: CommandContext): void {
   const { indexes } = c.server.searches;
-  withIndex(c, c.argv.str(1), UNKNOWN_INDEX, (id) => setOf(indexes.aliasesOf(id).map(nameOfId).sort()));
+  withIndex(c, c.argv.str(1), UNKNOWN_INDEX, (id) => setOf(indexes.aliasesOf(id).map(nameOfId).sort()), false);
 }
 
 export function list(c: CommandContext): void {
   const { db, server } = c;
   server.allKeys.mustHaveJoined();
-  replyInformed(c, (out) => setOf(server.searches.indexes.namesIn(db).sort())(out));
+  replyWithDefinitions(c, (out) => setOf(server.searches.indexes.namesIn(db).sort())(out));
 }
 
 export function dropindex(c: CommandContext): void {
@@ -151,7 +159,8 @@ export function dropindex(c: CommandContext): void {
   const prepare = async () => {
     // The definition of an unknown index may still be in flight.
     if (id === null) await informed(c);
-    id ??= indexes.resolve(named);
+    await server.definitionQuorum.confirmWrite();
+    id = indexes.resolve(named);
     if (id === null) throw NOTHING_TO_DROP;
     if (deletes) await deleteDocuments(server, db, id, access);
   };

@@ -17,6 +17,7 @@ import { FLOORS, sendMessage } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_FLUSH } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { isWriteQuorum } from '../../cluster/quorum/all-partitions.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
@@ -24,7 +25,7 @@ import type { History } from '../stats/history.ts';
 
 type ClusterView = Pick<
   Cluster,
-  'messages' | 'status' | 'peers' | 'rpc' | 'membership' | 'ring' | 'startupGate' | 'otherSites'
+  'messages' | 'status' | 'peers' | 'rpc' | 'membership' | 'ring' | 'routes' | 'startupGate' | 'otherSites'
 >;
 
 const FLUSH_MS = 2000;
@@ -53,11 +54,16 @@ export class Flushes {
       if (membership.hasMember(peer.id))
         startupGate.waitFor(messages.logFailure(FLOORS.kind, this.onFloors(peer.id, floors)));
     });
-    cluster.rpc.on(ASK_FLUSH, (peer, floors) => this.onFloors(peer.id, floors, FLUSH_MS));
+    cluster.rpc.on(ASK_FLUSH, async (peer, floors) => {
+      await this.onFloors(peer.id, floors, FLUSH_MS);
+      // The response counts as a copy.
+      if (store.journal.policy === 'always') await store.journal.flush();
+    });
   }
 
   /**
-   * Flushes the databases. In a cluster it returns a promise that resolves when all reachable nodes have flushed.
+   * Flushes the databases. In a cluster it returns a promise that resolves when all reachable nodes have flushed,
+   * and that rejects if these are too few for `write-min-nodes`.
    * @param by the client that requested the flush
    */
   flush(databases: readonly Database[], by: string): Promise<void> | null {
@@ -75,7 +81,10 @@ export class Flushes {
     // A stalled peer is sent the floors too, so that it finds them waiting on its link when it resumes.
     for (const peer of peers.byId.values()) if (!others.includes(peer)) this.sendFloors(peer);
     return Promise.all(others.map((peer) => this.askToFlush(peer, databases))).then(
-      () => {},
+      (confirmed) => {
+        if (!isWriteQuorum(this.cluster!, new Set(others.flatMap(({ id }, i) => (confirmed[i] ? id : [])))))
+          throw FLUSH_UNCONFIRMED;
+      },
       () => {
         throw FLUSH_UNCONFIRMED;
       },
@@ -93,17 +102,17 @@ export class Flushes {
 
   /**
    * Sends the flush to a peer, and repeats it if the link was replaced meanwhile. A peer that has lost its link gets
-   * the flush when it is reachable again.
+   * the flush when it is reachable again. Resolves with true if the peer has confirmed the flush.
    */
-  private async askToFlush(peer: Peer, databases: readonly Database[]): Promise<void> {
+  private async askToFlush(peer: Peer, databases: readonly Database[]): Promise<boolean> {
     for (;;) {
       const { link } = peer;
       try {
         await this.cluster!.rpc.call(peer, ASK_FLUSH, this.floorsOf(databases), FLUSH_MS);
-        return;
+        return true;
       } catch (error) {
         if (peer.link === link) throw error;
-        if (peer.link === null) return;
+        if (peer.link === null) return false;
       }
     }
   }

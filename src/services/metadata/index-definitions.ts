@@ -65,6 +65,7 @@ export class Definitions {
       rpc: TELL_INDEXES,
       sends: 'changes',
       waitsFor: 'healthy',
+      needsWriteQuorum: true,
       writeToDisk: writeEntries,
       writeToBus: writeEntries,
       readFromBus: (r) => readEntries(r),
@@ -97,7 +98,8 @@ export class Definitions {
   }
 
   /**
-   * Defines or drops an index or alias. Resolves when the change is on disk on this node and on the peers that respond.
+   * Defines or drops an index or alias. Resolves when the change is on disk on this node and on the peers that respond,
+   * and rejects if these are too few for `write-min-nodes`.
    * @param value the definition; null drops the index
    */
   async change(id: string, value: string | null, by: string): Promise<void> {

@@ -9,13 +9,13 @@
  */
 import { type ByteReader, type ByteWriter, encode } from '../../base/bytes.ts';
 import type { byHand, nothing } from '../../base/codec.ts';
-import { failToKeep } from '../../base/errors.ts';
-import { NameTally } from '../../base/name-tally.ts';
+import { failToKeep, TOO_FEW_COPIES } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { CallError, Rpc } from '../../cluster/bus/rpc.ts';
 import type { RpcType } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { Listeners } from '../../cluster/events/cluster-events.ts';
+import { isWriteQuorum } from '../../cluster/quorum/all-partitions.ts';
 import type { Engine } from '../../ports/engine.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { forgetDeletions, type SettingEntry } from './setting-entries.ts';
@@ -37,6 +37,8 @@ export interface MapSpec<E extends SettingEntry> {
   readonly sends: 'changes' | 'all';
   /** The peers whose responses a local change waits for. */
   readonly waitsFor: 'healthy' | 'linked';
+  /** If true, a local change fails unless as many nodes have saved it as a write to any key needs. */
+  readonly needsWriteQuorum?: boolean;
   writeToDisk(w: ByteWriter, entries: ReadonlyMap<string, E>): void;
   writeToBus(w: ByteWriter, entries: ReadonlyMap<string, E>): void;
   readFromBus(r: ByteReader, senderId: string): Entries<E>;
@@ -62,7 +64,7 @@ export interface MapSpec<E extends SettingEntry> {
 /** The outcome for each peer that a change has waited for: null if the peer has stored it, and otherwise the error. */
 export type Deliveries = Map<Peer, CallError | null>;
 
-type ClusterView = Pick<Cluster, 'peers' | 'rpc' | 'events'>;
+type ClusterView = Pick<Cluster, 'peers' | 'rpc' | 'events' | 'ring' | 'routes'>;
 
 export class ReplicatedMap<E extends SettingEntry> {
   /** Emitted with each key whose value has changed. A newer timestamp alone is no change. */
@@ -74,12 +76,12 @@ export class ReplicatedMap<E extends SettingEntry> {
   private readonly sites: SiteLinks | null;
   /** The peers to which a message has failed, each with the `Rpc` of the bus on which to retry. */
   private readonly behind = new Map<Peer, Rpc>();
-  /** The number of unanswered messages to each peer. */
-  private readonly unanswered = new NameTally<Peer>();
+  /** The transfers to each peer that have not ended. A peer without any is not listed. */
+  private readonly underWay = new Map<Peer, Set<Promise<unknown>>>();
   /** The earliest time of the next retry, in monotonic ms. */
   private nextRetryAt = 0;
-  /** True if entries of a peer are only in memory. They are saved when any peer sends entries again. */
-  private hasFailedToSave = false;
+  /** The latest save. After it has failed, the entries are saved when any peer sends entries again. */
+  private saving: Promise<void> = Promise.resolve();
 
   /** @param sites null if the map stays within its site */
   constructor(spec: MapSpec<E>, cluster: ClusterView | null = null, sites: SiteLinks | null = null) {
@@ -113,7 +115,12 @@ export class ReplicatedMap<E extends SettingEntry> {
     if (spec.tombstoneHorizon !== undefined) forgetDeletions(this.current, spec.tombstoneHorizon());
   }
 
-  async save(): Promise<void> {
+  save(): Promise<void> {
+    this.saving = this.write();
+    return this.saving;
+  }
+
+  private async write(): Promise<void> {
     const { spec } = this;
     if (spec.saveChanges !== undefined) return spec.saveChanges();
     this.forgetOldTombstones();
@@ -178,32 +185,47 @@ export class ReplicatedMap<E extends SettingEntry> {
     const { rpc, nodeOf } = sites.bus;
     rpc.on(spec.rpc, (peer, r) => this.take(spec.readFromBus(r, nodeOf(peer).nodeId)));
     sites.linked.add(({ peer }) => void this.sendAll(peer, rpc));
-    sites.mapBacklogs.push(({ peer }) => this.behind.has(peer) || this.unanswered.get(peer) > 0);
+    sites.mapBacklogs.push(({ peer }) => this.behind.has(peer) || this.underWay.has(peer));
   }
 
   /**
    * Saves local changes and sends them to the peers. Resolves when the changes are on this node's disk and the peers
-   * have responded or timed out.
+   * have responded or timed out. If it rejects, the changes stay in effect and still spread.
    */
   async publish(changes: ReadonlyMap<string, E>): Promise<Deliveries> {
     const sent = this.spec.sends === 'all' ? this.entries : changes;
-    const [, deliveries] = await Promise.all([this.save().catch(failToKeep), this.broadcast(sent)]);
+    const saved = this.save().catch(failToKeep);
+    const answers = [...this.broadcast(sent)];
+    const deliveries: Deliveries = new Map();
+    const awaitAll = (list: typeof answers) =>
+      Promise.all(list.map(async ([peer, answer]) => deliveries.set(peer, await answer)));
+    await Promise.all([saved, awaitAll(answers.filter(([peer]) => peer.isHealthy || this.spec.waitsFor === 'linked'))]);
+    // A suspected peer is waited for only if it is needed. The suspicion may be wrong.
+    if (this.lacksCopies(deliveries)) await awaitAll(answers);
+    if (this.lacksCopies(deliveries)) throw TOO_FEW_COPIES;
     return deliveries;
   }
 
-  /** Merges a peer's entries and forwards those that were new. Resolves when the changes are on disk. */
+  private lacksCopies(deliveries: Deliveries): boolean {
+    if (!this.spec.needsWriteQuorum || this.cluster === null) return false;
+    const stored = [...deliveries].flatMap(([peer, error]) => (error === null ? peer.id : []));
+    return !isWriteQuorum(this.cluster, new Set(stored));
+  }
+
+  /** Merges a peer's entries and forwards those that were new. Resolves when all of these entries are on disk. */
   async take(theirs: ReadonlyMap<string, E>): Promise<void> {
     const changed = this.merge(theirs);
-    if (changed.size === 0 && !this.hasFailedToSave) return;
+    // The same entries may have come from a third node a moment ago, and still be on their way to the disk.
+    if (changed.size === 0) return this.saving.catch(() => this.save());
     // The node that has made the change may not reach every other node.
-    void this.broadcast(changed);
-    await this.save().then(
-      () => (this.hasFailedToSave = false),
-      (error) => {
-        this.hasFailedToSave = true;
-        throw error;
-      },
-    );
+    this.broadcast(changed);
+    await this.save();
+  }
+
+  /** Resolves when the peer has received all entries that this node has now. Rejects if a message to it has failed. */
+  async whenDelivered(peer: Peer): Promise<void> {
+    await Promise.all(this.underWay.get(peer) ?? []);
+    if (this.behind.has(peer)) throw new Error('changes have not reached the node yet');
   }
 
   /** Sends the whole map to a peer that may have missed changes. */
@@ -226,7 +248,11 @@ export class ReplicatedMap<E extends SettingEntry> {
     for (const [peer, rpc] of behind) if (peer.mayAnswer) void this.sendAll(peer, rpc);
   }
 
-  private async sendAll(peer: Peer, rpc: Rpc): Promise<void> {
+  private sendAll(peer: Peer, rpc: Rpc): Promise<void> {
+    return this.track(peer, this.sendPieces(peer, rpc));
+  }
+
+  private async sendPieces(peer: Peer, rpc: Rpc): Promise<void> {
     let [piece, bytes] = [new Map<string, E>(), 0];
     for (const [key, entry] of this.entries) {
       // Entries with timestamp 0 are left out, because they replace nothing.
@@ -240,21 +266,29 @@ export class ReplicatedMap<E extends SettingEntry> {
     await this.send(peer, rpc, piece);
   }
 
-  private async broadcast(entries: ReadonlyMap<string, E>): Promise<Deliveries> {
-    const { cluster, sites, spec } = this;
+  /** Sends entries to all linked nodes. Returns the promise of each answer from this site. */
+  private broadcast(entries: ReadonlyMap<string, E>): Map<Peer, Promise<CallError | null>> {
+    const { cluster, sites } = this;
     for (const { peer } of sites?.linkedNodes() ?? []) void this.send(peer, sites!.bus.rpc, entries);
-    const awaited: Promise<[Peer, CallError | null]>[] = [];
-    for (const peer of cluster?.peers.byId.values() ?? []) {
-      if (peer.link === null) continue;
-      const answer = this.send(peer, cluster!.rpc, entries);
-      if (peer.isHealthy || spec.waitsFor === 'linked') awaited.push(answer.then((error) => [peer, error]));
-    }
-    return new Map(await Promise.all(awaited));
+    const linked = [...(cluster?.peers.byId.values() ?? [])].filter((peer) => peer.link !== null);
+    return new Map(linked.map((peer) => [peer, this.send(peer, cluster!.rpc, entries)]));
   }
 
-  private async send(peer: Peer, rpc: Rpc, entries: ReadonlyMap<string, E>): Promise<CallError | null> {
-    if (entries.size === 0) return null;
-    this.unanswered.add(peer, 1);
+  private async track<T>(peer: Peer, transfer: Promise<T>): Promise<T> {
+    const transfers = this.underWay.getOrInsertComputed(peer, () => new Set()).add(transfer);
+    try {
+      return await transfer;
+    } finally {
+      transfers.delete(transfer);
+      if (transfers.size === 0) this.underWay.delete(peer);
+    }
+  }
+
+  private send(peer: Peer, rpc: Rpc, entries: ReadonlyMap<string, E>): Promise<CallError | null> {
+    return entries.size === 0 ? Promise.resolve(null) : this.track(peer, this.call(peer, rpc, entries));
+  }
+
+  private async call(peer: Peer, rpc: Rpc, entries: ReadonlyMap<string, E>): Promise<CallError | null> {
     try {
       await rpc.call(peer, this.spec.rpc, (w) => this.spec.writeToBus(w, entries), ANSWER_MS);
       return null;
@@ -263,8 +297,6 @@ export class ReplicatedMap<E extends SettingEntry> {
       // Another site must have stored the change before a wait for that site ends.
       if (!failure.isRefused || rpc === this.sites?.bus.rpc) this.behind.set(peer, rpc);
       return failure;
-    } finally {
-      this.unanswered.add(peer, -1);
     }
   }
 }

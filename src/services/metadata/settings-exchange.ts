@@ -17,7 +17,10 @@ import type { Clock } from '../../ports/clock.ts';
 import { ANSWER_MS, RETRY_MS } from './replicated-map.ts';
 import { readSettings, type Settings, writeSettings } from './settings.ts';
 
-type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'ring' | 'startupGate' | 'membership' | 'events' | 'sleep'>;
+type ClusterView = Pick<
+  Cluster,
+  'self' | 'peers' | 'rpc' | 'ring' | 'routes' | 'startupGate' | 'membership' | 'events' | 'sleep'
+>;
 
 export class SettingsExchange {
   /** Called when a peer has responded to the request for its settings. */

@@ -3,6 +3,9 @@
  *
  * The sources are a `ReplicatedMap` that reaches every node of every site. This file compiles them, and finds a
  * function by its name.
+ *
+ * Invariant: a transaction's change reaches no disk and no other node through the map before the transaction's writes
+ * are fsynced here. A power cut could otherwise leave the change without the writes.
  */
 
 import { Budget } from '../../base/budget.ts';
@@ -27,7 +30,7 @@ import {
 } from '../metadata/setting-entries.ts';
 import { seesAllKeys } from './script-store.ts';
 
-type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'events'>;
+type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'events' | 'ring' | 'routes'>;
 
 /** Timestamps up to this value lie in the first minutes of 2020, below any real change. `yield` assigns them. */
 const YIELDED_TIMESTAMPS = 2 ** 30;
@@ -112,6 +115,10 @@ export class Functions {
   private askedBy = '';
   /** The changes of the running transaction, or null if it has made none. */
   private trial: Trial | null = null;
+  /** The entries of transactions whose writes are not fsynced yet, each with the entry that it has replaced. */
+  private readonly unsynced = new Map<SettingEntry, SettingEntry | undefined>();
+  /** Resolves when the writes of all transactions that have changed a library so far are fsynced. */
+  private whenSynced = () => Promise.resolve();
 
   constructor(
     vm: Pick<ScriptVM, 'library'>,
@@ -129,9 +136,10 @@ export class Functions {
       rpc: TELL_FUNCTIONS,
       sends: 'all',
       waitsFor: 'healthy',
+      needsWriteQuorum: true,
       writeToDisk: writeLibraries,
       writeToBus: (w, entries) => {
-        writeLibraries(w, entries);
+        writeLibraries(w, this.withoutUnsynced(entries));
         w.str(this.askedBy);
       },
       readFromBus: readLibraries,
@@ -144,6 +152,7 @@ export class Functions {
 
   /** Loads the libraries that the node has stored. */
   async open({ engine, journal: { attachments } }: Pick<Store, 'engine' | 'journal'>): Promise<void> {
+    this.whenSynced = () => attachments.whenSynced;
     const bytes = await this.map.open({
       getMeta: (name) => engine.getMeta(name),
       setMeta: (name, value) => attachments.whenSynced.then(() => engine.setMeta(name, value)),
@@ -219,7 +228,7 @@ export class Functions {
     if (!isFinal) return null;
     const changes = this.entriesOf(after, trial.by);
     let kept: Promise<unknown> | undefined;
-    trial.keep = () => (kept ??= this.make(changes, after));
+    trial.keep = () => (kept ??= this.makeAfterWrites(changes, after));
     return encode((w) => writeEntries(w, changes));
   }
 
@@ -231,7 +240,9 @@ export class Functions {
   keep(list: readonly Library[], gone: readonly string[] = [], by = ''): Promise<unknown> {
     const after = new Map<string, Library | null>([...this.check(list, gone)].map((name) => [name, null]));
     for (const library of list) after.set(library.name, library);
-    return this.make(this.entriesOf(after, by), after);
+    const changes = this.entriesOf(after, by);
+    this.make(changes, after);
+    return this.map.publish(changes);
   }
 
   /** Returns the map's entries for changed libraries. Null stands for a deleted library. */
@@ -242,13 +253,32 @@ export class Functions {
     return new Map([...after].map(([name, library]) => [name, entryOf(name, library)]));
   }
 
-  private make(changes: SettingEntries, after: ReadonlyMap<string, Library | null>): Promise<unknown> {
+  /** Makes a transaction's changes on this node at once, and publishes them when its writes are fsynced. */
+  private async makeAfterWrites(changes: SettingEntries, after: ReadonlyMap<string, Library | null>): Promise<unknown> {
+    for (const [name, entry] of changes) this.unsynced.set(entry, this.map.entries.get(name));
+    this.make(changes, after);
+    await this.whenSynced();
+    for (const entry of changes.values()) this.unsynced.delete(entry);
+    return this.map.publish(changes);
+  }
+
+  /** Returns the entries as other nodes may see them. */
+  private withoutUnsynced(entries: ReadonlyMap<string, SettingEntry>): SettingEntries {
+    const shown: SettingEntries = new Map();
+    for (const [name, latest] of entries) {
+      let entry: SettingEntry | undefined = latest;
+      while (entry !== undefined && this.unsynced.has(entry)) entry = this.unsynced.get(entry);
+      if (entry !== undefined) shown.set(name, entry);
+    }
+    return shown;
+  }
+
+  private make(changes: SettingEntries, after: ReadonlyMap<string, Library | null>): void {
     for (const [name, entry] of changes) {
       if (!replaces(entry, this.map.entries.get(name))) continue;
       this.map.put(name, entry);
       this.install(name, entry, after.get(name)!);
     }
-    return this.map.publish(changes);
   }
 
   /** Returns null for a deleted library, and for one that this node can't load. */

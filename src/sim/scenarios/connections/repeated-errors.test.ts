@@ -83,8 +83,14 @@ test('FT.DROPINDEX DD is in doubt only once it has deleted a key', () => {
     await scene.call(node, 'FT.CREATE', 'ix', 'SCHEMA', 't', 'TEXT');
     for (const isRefused of [true, false])
       await scene.call(node, 'HSET', KEYS.find((key) => scene.homes(key).includes(lost) === isRefused)!, 't', 'text');
-    scene.kill(lost);
-    await scene.time.sleep(5000);
+    // The node is lost after the command has checked its quorum, and before it deletes keys.
+    const { searches } = node.server!;
+    const search = searches.search.bind(searches);
+    searches.search = async (asked) => {
+      scene.kill(lost);
+      await scene.time.sleep(5000);
+      return search(asked);
+    };
     const drop = async () => String(await scene.call(node, 'FT.DROPINDEX', 'ix', 'DD'));
     assert.match(await drop(), /^-INDOUBT [^;]*; the index stays, and some of its keys may be deleted$/);
     assert.match(await drop(), /^-NOREPLICAS .*nothing was changed$/);

@@ -81,3 +81,29 @@ for (const [place, nodes, prefix] of PLACES)
       },
     );
   }
+
+test('no node keeps the library of a transaction whose writes no disk has, whatever else is sent meanwhile', () => {
+  const scene = new GroupScene(5, { settings: [] });
+  return scene.play(async () => {
+    const homes = scene.homes('k');
+    const [outsider] = scene.machines.filter((m) => !homes.includes(m));
+    for (const m of homes) m.disk.hang = { parts: ['journal'], onlySyncs: false };
+    const client = scene.strictClient();
+    await client.connect(homes[0].address);
+    const sent = client.send([['MULTI'], ['INCR', 'k'], ['FUNCTION', 'LOAD', libraryOf(1)], ['EXEC']]);
+    const { functions, routing } = homes[0].server!;
+    for (let ms = 0; ms < 5000 && functions.find('f1') === undefined; ms++) await scene.time.sleep(1);
+    assert.ok(functions.find('f1'), 'the transaction has been committed');
+    // Another change and a new link each send the whole map.
+    functions.keep([functions.prepare(Buffer.from(libraryOf(2)))]).catch(() => {});
+    functions.map.remindPeer(routing!.cluster.peers.get(outsider.server!.nodeId));
+    await scene.time.sleep(100);
+    for (const m of scene.machines) scene.powerCut(m);
+    for (const m of homes) m.disk.endHang();
+    await scene.heal();
+    await sent;
+    assert.equal(await scene.call(outsider, 'GET', 'k'), null);
+    assert.equal(await scene.call(outsider, 'FCALL', 'f1', 0), '-ERR Function not found');
+    assert.equal(await scene.call(outsider, 'FCALL', 'f2', 0), 1);
+  });
+});
