@@ -28,6 +28,8 @@ const DEAD_LINK_MS = 750;
  * A member that was never reachable is probed only after this many ms, because it or this node may have just joined.
  */
 const FIRST_LINK_MS = 1500;
+/** A node that has started confirms no dead link for this many ms, because its links come up one after the other. */
+const LINKING_MS = 2 * PROBE_MS;
 /** A probe is sent through at most this many relays. */
 const MAX_RELAYS = 3;
 
@@ -51,6 +53,8 @@ export class DeadLinks {
   /** The unreachable members, each with the time from which it is probed, in monotonic ms. */
   private unreached = new Map<string, number>();
   private nextProbeAt = 0;
+  /** When this node began to watch its peers, in monotonic ms. */
+  private startedAt = Number.POSITIVE_INFINITY;
 
   constructor(deps: Deps) {
     this.deps = deps;
@@ -100,6 +104,7 @@ export class DeadLinks {
   sweep(now: number): void {
     const { peers, ring, onChange } = this.deps;
     if (now < this.nextProbeAt) return;
+    this.startedAt = Math.min(this.startedAt, now);
     this.nextProbeAt = now + PROBE_MS;
     const missing = ring.members.filter((id) => !peers.isHealthy(id));
     this.unreached = new Map(missing.map((id) => [id, this.unreached.get(id) ?? now + FIRST_LINK_MS]));
@@ -130,6 +135,7 @@ export class DeadLinks {
     if (!peers.isHealthy(lost)) throw new Error('it is not reached from here either');
     if (lost !== peers.self) await this.call(lost, asker, lost);
     else if (peers.detector.hasStalled(clock.monotonic(), PROBE_MS)) throw new Error('this node has stalled');
+    else if (clock.monotonic() < this.startedAt + LINKING_MS) throw new Error('this node has just started');
     else this.noteDeadLink(from, asker);
   }
 
