@@ -174,7 +174,9 @@ test('the input behind a large command does not keep its buffer', () =>
   }));
 
 test('a large command keeps the next one out for as long as the node does not read', () =>
-  play({ nodes: 1 }, async (connect, { time, machines: [{ server }] }) => {
+  play({ nodes: 1 }, async (connect, { time, machines: [{ server, transport }] }) => {
+    // No real socket delivers such a command in one piece, after which it would need no room.
+    transport!.splitShare = 1;
     const [slow, next] = [await connect(), await connect()];
     const command = ['SET', 'large', 'x'.repeat(9 * MB)];
     void slow([command], { unsentBytes: 9 * MB - 1000, hangUpMs: 20_000 });

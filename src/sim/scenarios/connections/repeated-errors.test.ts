@@ -66,6 +66,10 @@ for (const minimum of ['read-min-nodes', 'write-min-nodes'])
       const refused = KEYS.find((key) => lostHomes(key) === 2 && lost.includes(scene.homes(key)[0]))!;
       const served = KEYS.find((key) => lostHomes(key) < 2 && !scene.homes(refused).includes(scene.homes(key)[0]))!;
       assert.equal(await scene.call(node, 'MSET', refused, 1, served, 1), 'OK');
+      // `read-min-nodes` concerns a write only while its coordinator must read first. That would end when the
+      // coordinator has fetched the fallbacks' data.
+      for (const { server } of scene.machines)
+        server!.routing!.cluster.repair.syncState.gainProvisional = async () => {};
       for (const machine of lost) scene.kill(machine);
       await scene.time.sleep(20);
       assert.match(String(await scene.call(node, 'DEL', served, refused)), /^-NOREPLICAS /);

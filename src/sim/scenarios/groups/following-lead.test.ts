@@ -70,6 +70,24 @@ longTest('a lead that restarts again and again gets no group', () => {
   });
 });
 
+longTest('a lead whose links come up one after the other takes no group from its stand-in', () => {
+  const s = new LeadScene();
+  return s.play(async () => {
+    const [lead, standIn] = s.inOrder;
+    await s.time.sleep(FIRST_DELAY_MS + 2000);
+    s.kill(lead);
+    await s.time.sleep(5000);
+    const { ballots } = s;
+    // The stand-in sends a probe within this time, which the third node passes on.
+    s.network.clog(standIn.host, lead.host);
+    await s.start(lead);
+    await s.time.sleep(350);
+    s.network.unclog(standIn.host, lead.host);
+    await s.time.sleep(2000);
+    assert.deepEqual(s.ballots, ballots);
+  });
+});
+
 longTest('without a lead, the groups stay where they are', () => {
   const s = new LeadScene('each');
   return s.play(async () => {

@@ -1,6 +1,7 @@
 // @isolation simulated
 /** Every walk over keys sees each key that exists throughout, and every wait goes on, across a change of the groups. */
 import assert from 'node:assert/strict';
+import { slotOf } from '../../../ring/slots.ts';
 import { cases, longTest, scaledTest, test } from '../../effort.ts';
 import { withLimits } from '../../faults/limits.ts';
 import { ListChangeScene } from '../../scenes/list-change-scene.ts';
@@ -11,19 +12,27 @@ const CHANGES = [
   ['REMOVE', 'jobs'],
 ];
 
+/** Returns a home replica of the group `jobs`, which has rows to move in both changes. */
+function holderOf({ machines }: ListChangeScene) {
+  return machines.find(({ server }) => {
+    const { keys, routing, nodeId } = server!;
+    return routing?.cluster.ring.homes(keys.partitionOf(slotOf('jobs'))).includes(nodeId) ?? true;
+  })!;
+}
+
 function play(nodes: number, story: (s: ListChangeScene, change: string[]) => Promise<void>) {
   return withLimits({ 'regroup-page-names': 8 }, () => {
     const s = new ListChangeScene(nodes);
     return s.play(async () => {
-      for (const key of KEYS) await s.call(s.machines[0], 'HSET', key, 'text', 'word');
+      for (const key of KEYS) await s.call(holderOf(s), 'HSET', key, 'text', 'word');
       for (const change of CHANGES) await story(s, change);
     });
   });
 }
 
-/** Begins a change, and makes the first node's disk hang when half of its rows have moved. */
+/** Begins a change, and makes the disk of `holderOf` hang when half of its rows have moved. */
 async function moveHalf(s: ListChangeScene, change: string[]): Promise<void> {
-  const [machine] = s.machines;
+  const machine = holderOf(s);
   const { regrouper, keys } = machine.server!.store;
   void s.call(machine, 'DYNAMO', 'GROUPS', ...change);
   await s.time.waitFor('moved rows', () => keys.lock.has(KEYS[0]) && regrouper.movedKeys >= 16, 20_000, 0.05);
@@ -32,7 +41,7 @@ async function moveHalf(s: ListChangeScene, change: string[]): Promise<void> {
 
 async function finish(s: ListChangeScene, afterMs: number): Promise<void> {
   await s.time.sleep(afterMs);
-  s.machines[0].disk.endHang();
+  holderOf(s).disk.endHang();
   await s.ended();
 }
 
@@ -46,7 +55,7 @@ for (const nodes of cases([1], [4])) {
     scaledTest(`${name} starts over, beside other scans with the same cursors, on ${nodes} nodes`, () =>
       play(nodes, async (s, change) => {
         async function scan(from: string, found: Set<string>, enough = Number.POSITIVE_INFINITY): Promise<string> {
-          const [cursor, keys] = (await s.call(s.machines[0], ...wordsFor(from))) as [string, string[]];
+          const [cursor, keys] = (await s.call(holderOf(s), ...wordsFor(from))) as [string, string[]];
           for (const key of keys) found.add(key);
           return cursor === '0' || found.size >= enough ? cursor : scan(cursor, found, enough);
         }
@@ -64,16 +73,16 @@ for (const nodes of cases([1], [4])) {
   scaledTest(`an index that is built while rows move finds all keys, on ${nodes} nodes`, () =>
     play(nodes, async (s, change) => {
       await moveHalf(s, change);
-      const created = s.call(s.machines[0], 'FT.CREATE', change[0], 'SCHEMA', 'text', 'TEXT');
+      const created = s.call(holderOf(s), 'FT.CREATE', change[0], 'SCHEMA', 'text', 'TEXT');
       await finish(s, 500);
       assert.equal(await created, 'OK');
-      assert.deepEqual(await s.call(s.machines[0], 'FT.SEARCH', change[0], 'word', 'LIMIT', 0, 0), [KEYS.length]);
+      assert.deepEqual(await s.call(holderOf(s), 'FT.SEARCH', change[0], 'word', 'LIMIT', 0, 0), [KEYS.length]);
     }),
   );
 
   scaledTest(`clients stay blocked during a long move, and time out as usual, on ${nodes} nodes`, () =>
     play(nodes, async (s, change) => {
-      const [at] = s.machines;
+      const at = holderOf(s);
       await s.call(at, 'XGROUP', 'CREATE', 'bull:stream', change[0], '$', 'MKSTREAM');
       const waits = [
         s.call(at, 'BLPOP', 'bull:list', 0),
@@ -94,7 +103,7 @@ for (const nodes of cases([1], [4])) {
 
 test('the digest and the scrub that begin during a move wait for its end', () =>
   play(1, async (s, change) => {
-    const [at] = s.machines;
+    const at = holderOf(s);
     const { scrub } = at.server!.store;
     const before = await s.call(at, 'DEBUG', 'DIGEST');
     await moveHalf(s, change);
@@ -110,7 +119,7 @@ test('the digest and the scrub that begin during a move wait for its end', () =>
 
 longTest('keys whose time runs out during a move expire afterwards, although nobody reads them', () =>
   play(3, async (s, change) => {
-    for (let i = 0; i < 20; i++) await s.call(s.machines[0], 'SET', `bull:brief${i}`, 1, 'PX', 2000);
+    for (let i = 0; i < 20; i++) await s.call(holderOf(s), 'SET', `bull:brief${i}`, 1, 'PX', 2000);
     await moveHalf(s, change);
     await finish(s, 3000);
     await s.time.sleep(30_000);
@@ -120,7 +129,7 @@ longTest('keys whose time runs out during a move expire afterwards, although nob
 
 longTest('keys that have left a group are evicted like all others, although they are on disk only', () =>
   play(1, async (s, change) => {
-    const [at] = s.machines;
+    const at = holderOf(s);
     for (const key of KEYS) await s.call(at, 'HSET', key, 'large', 'x'.repeat(20_000));
     await s.change(...change);
     await s.call(at, 'CONFIG', 'SET', 'maxmemory', 400_000, 'maxmemory-policy', 'allkeys-lru');
@@ -138,7 +147,7 @@ longTest('a client that has stopped waiting keeps no later client from being wok
       for (const [i, queue] of queues.entries()) void s.call(s.machines[i % 4], 'BLPOP', queue, 0).then(() => woken++);
       await s.time.sleep(100);
       await s.change(...change);
-      for (const queue of queues) await s.call(s.machines[0], 'RPUSH', queue, 'job');
+      for (const queue of queues) await s.call(holderOf(s), 'RPUSH', queue, 'job');
       await s.time.sleep(500);
       assert.equal(woken, queues.length);
     }
@@ -150,7 +159,7 @@ for (const nodes of [1, 4])
     play(nodes, async (s, change) => {
       if (change[0] === 'ADD') await s.change('ADD', 'other', 'own:');
       const lists = ['ids:a', 'ids:b', 'ids:c', 'ids:d', 'own:ids'];
-      for (const key of lists) await s.call(s.machines[0], 'SADD', key, ...KEYS.keys());
+      for (const key of lists) await s.call(holderOf(s), 'SADD', key, ...KEYS.keys());
       await moveHalf(s, change);
       const began = s.time.monotonic();
       const commands = lists.flatMap((key) => [
@@ -161,7 +170,7 @@ for (const nodes of [1, 4])
       for (const reply of await Promise.all(calls)) assert.match(String(reply), /^-TRYAGAIN .* moving/);
       assert.ok(s.time.monotonic() - began < 3000);
       await finish(s, 0);
-      for (const key of lists) assert.equal(await s.call(s.machines[0], 'SCARD', key), KEYS.length);
+      for (const key of lists) assert.equal(await s.call(holderOf(s), 'SCARD', key), KEYS.length);
     }),
   );
 
@@ -191,7 +200,7 @@ longTest('a change waits for a node that leaves meanwhile, and still holds the o
   const story = async () => {
     const keys = Array.from({ length: 2000 }, (_, i) => `bull:${i}`);
     await s.change(...CHANGES[0]);
-    await s.call(s.machines[0], 'MSET', ...keys.flatMap((key) => [key, 1]));
+    await s.call(holderOf(s), 'MSET', ...keys.flatMap((key) => [key, 1]));
     await s.time.sleep(1000);
     const holder = s.machines.find(({ server }) => server!.keys.databases[0].keys === keys.length)!;
     const other = s.machines.find((machine) => machine !== holder)!;

@@ -116,10 +116,15 @@ longTest('a member whose fetch keeps failing refuses commands and comparisons, u
     repair.transfers.fetchAll = () => Promise.reject(new Error('the transfer was interrupted'));
     s.cluster.network.healAll();
     await s.time.waitFor('the node has the winning layout', () => membership.regained.size > 0, 10_000, 1);
-    const commands = ['GET k1', 'SET k1 other', 'MGET k1 k2', 'DBSIZE', 'KEYS *', 'SCAN 0', 'PUBSUB NUMPAT'];
+    const commands = ['GET k1', 'SET k1 other', 'MGET k1 k2', 'PUBSUB NUMPAT'];
     const call = (line: string) => s.cluster.client().call(node.address, line.split(' '), 8000);
+    const walks = Promise.all(['DBSIZE', 'KEYS *', 'SCAN 0 COUNT 1000'].map(call));
     for (const [i, outcome] of (await Promise.all(commands.map(call))).entries())
       assert.match(outcome.kind === 'ok' ? String(outcome.reply) : outcome.message, /^TRYAGAIN /, commands[i]);
+    // The node leaves its partitions to other replicas. If each has one that serves, a walk finds all keys.
+    for (const outcome of await walks)
+      if (outcome.kind !== 'ok') assert.match(outcome.message, /^TRYAGAIN /);
+      else assert.equal(String(outcome.reply).match(/k\d+/g)?.length ?? outcome.reply, KEYS.length);
     assert.equal(whyNotWritable(node.server!), 'it fetches its partitions again');
     const [p] = membership.regained.keys();
     const other = s.parts(s.old[4]);

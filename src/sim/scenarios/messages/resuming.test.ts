@@ -35,6 +35,8 @@ test('a subscriber gets what it has missed from every node, once for each subscr
   return s.play(async () => {
     const listener = await s.program(['SUBSCRIBE news']);
     await publishAt(s, s.others[0], 'before', 'late');
+    // A message that nobody has subscribed to may still be on its way when its publisher has the reply.
+    await s.time.sleep(100);
     await listener.send('PSUBSCRIBE n*', 'PSUBSCRIBE ne*', 'SUBSCRIBE late');
     await publishAt(s, s.home, 'heard');
     await s.time.sleep(10);

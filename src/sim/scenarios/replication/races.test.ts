@@ -129,6 +129,15 @@ function ordersOf(queues: readonly (readonly string[])[]): [writer: number, line
   return orders.length === 0 ? [[]] : orders;
 }
 
+/**
+ * Returns the commands that store this sorted set. A `*STORE` command reaches the other writers in that form, so its
+ * scores stay although a second writer removes their source, and a third writer's increments add to them.
+ */
+function asPlainWrites(zset: Facts): string {
+  const members = Object.entries(zset).filter(([fact]) => !/^(type$|deadline$|other )/.test(fact));
+  return `DEL K & ZADD K ${members.map(([member, score]) => `${score} ${member}`).join(' ')}`;
+}
+
 async function openJudge() {
   const time = new VirtualTime();
   const one = await Side.open(9, time, true);
@@ -161,7 +170,9 @@ async function openJudge() {
       const passesAt = i === 0 ? -1 : 0;
       alone.push(await known(race, [[i, write]], passesAt));
       const isIdle = isDeepStrictEqual(alone[i], await known(race, [], passesAt));
-      chosen.push(isIdle ? [] : write.replace(' XX', '').split(' & '));
+      const isPlain = race.writes.length > 2 && /^\w+STORE K .*\bK\b/.test(write) && alone[i]['type'] === 'zset';
+      if (isPlain) chosen.push([asPlainWrites(alone[i])]);
+      else chosen.push(isIdle ? [] : write.replace(' XX', '').split(' & '));
     }
     // of two types that were made under one key, one shows
     const hasMade = (write: string, i: number) =>

@@ -16,12 +16,16 @@ for (const fault of cases(['paused'], ['dead']))
       cluster.ask(machines[0], ['DSET', key, 'x', 'W', String(copies), 'TIMEOUT', String(timeoutMs)], 10_000);
     await cluster.play(async () => {
       for (let i = 0; i < WRITES; i++) assert.equal((await write(`three:${i}`, 3, 1000)).kind, 'ok');
+      // `TIMEOUT` limits the wait for replicas, and not the search for another coordinator.
+      const keys = Array.from({ length: 10 * WRITES }, (_, i) => `more:${i}`).filter(
+        (key) => cluster.homes(key)[0] !== machines[2],
+      );
       if (fault === 'paused') cluster.pause(machines[2]);
       else cluster.kill(machines[2]);
       for (const timeoutMs of [150, 400, 1000])
         for (let i = 0; i < WRITES; i++) {
           const askedMs = time.monotonic();
-          const outcome = await write(`more:${i}`, 3, timeoutMs);
+          const outcome = await write(keys[i], 3, timeoutMs);
           const tookMs = time.monotonic() - askedMs;
           assert.match(outcome.kind === 'ok' ? 'a reply' : outcome.message, /^INDOUBT /);
           assert.ok(tookMs <= timeoutMs + MESSAGES_MS, `answered after ${tookMs.toFixed(0)} of ${timeoutMs} ms`);

@@ -2,6 +2,7 @@
 /** The planted bugs of sites (`planted-bugs.test.ts`): each story holds with its rule, and fails without. */
 import assert from 'node:assert/strict';
 import { type Break, breaks } from '../../../base/planted-bugs.ts';
+import { slotOf } from '../../../ring/slots.ts';
 import type { SimCluster } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
 import { SiteScene } from '../../site-scene.ts';
@@ -121,13 +122,17 @@ finds(
   { sizes: [1, 1], right: false, wrong: true },
   async (s, a, b) => {
     await s.startAll();
-    for (const key of KEYS) await s.call(a, 'SET', key, 'x');
+    // Each site collects the tombstones of half of the partitions, so these keys must be in both halves.
+    const keys = Array.from({ length: 64 }, (_, i) => `k${i}`);
+    const { keys: store, routing } = a.machines[0].server!;
+    for (const key of keys) await s.call(a, 'SET', key, 'x');
     await s.ready();
+    assert.equal(new Set(keys.map((key) => routing!.cluster.otherSites.leads(store.partitionOf(slotOf(key))))).size, 2);
     s.cut(b);
-    await s.call(a, 'DEL', ...KEYS);
+    await s.call(a, 'DEL', ...keys);
     await s.time.sleep(120_000);
     await s.heal();
-    return (await s.call(a, 'EXISTS', ...KEYS)) !== 0;
+    return (await s.call(a, 'EXISTS', ...keys)) !== 0;
   },
 );
 
