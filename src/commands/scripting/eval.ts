@@ -58,6 +58,11 @@ function checkKeyCount(argv: Argv, how: By): void {
   if (n < 0) throw new ReplyError("ERR Number of keys can't be negative");
 }
 
+function hasValidKeyCount(argv: Argv): boolean {
+  const n = parseInt64(argv.str(2));
+  return n !== null && n >= 0 && n <= argv.argc - 3;
+}
+
 /** The meaning of a command's first argument: a script, the SHA1 of one, or a function's name. */
 export type By = 'source' | 'sha' | 'function';
 
@@ -71,7 +76,8 @@ function bodyOf(c: CommandContext, how: By): Argv {
   let sha = given;
   if (how === 'function' && server.functions.find(sha) === undefined) {
     // An earlier command of a transaction may load the function, or this node may have missed its library.
-    const mayStillCome = client.transaction !== null || server.definitionQuorum.hasReadMinimum;
+    const mayStillCome =
+      client.transaction !== null || (server.definitionQuorum.hasReadMinimum && hasValidKeyCount(argv));
     if (!mayStillCome || !FUNCTION_NAME.test(sha)) throw NO_FUNCTION;
   }
   checkKeyCount(argv, how);
