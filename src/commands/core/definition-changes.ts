@@ -1,6 +1,6 @@
 /**
  * Runs the commands that read or change libraries and indexes, with the quorums that keys have
- * (`services/metadata/definition-quorum`).
+ * (`services/keyspace/definition-quorum`).
  *
  * Under `cluster-enabled`, a change that is refused because another master has just made it gets that master's reply
  * instead (`services/metadata/repeated-changes`).

@@ -1,6 +1,6 @@
 /**
  * Keeps a function call or a transaction from using libraries that a majority has replaced while this node was away
- * (`services/metadata/definition-quorum`).
+ * (`services/keyspace/definition-quorum`).
  */
 import { NO_HOMES_TO_READ } from '../../base/errors.ts';
 import { type CommandContext, RunAgain } from '../core/command.ts';

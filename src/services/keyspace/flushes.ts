@@ -17,7 +17,7 @@ import { FLOORS, sendMessage } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_FLUSH } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { isWriteQuorum } from '../../cluster/quorum/all-partitions.ts';
+import { isWriteQuorum } from '../../cluster/replication/all-partitions.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';

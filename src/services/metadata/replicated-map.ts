@@ -15,7 +15,7 @@ import type { CallError, Rpc } from '../../cluster/bus/rpc.ts';
 import type { RpcType } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { Listeners } from '../../cluster/events/cluster-events.ts';
-import { isWriteQuorum } from '../../cluster/quorum/all-partitions.ts';
+import { isWriteQuorum } from '../../cluster/replication/all-partitions.ts';
 import type { Engine } from '../../ports/engine.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { forgetDeletions, type SettingEntry } from './setting-entries.ts';

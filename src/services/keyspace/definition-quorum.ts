@@ -2,7 +2,7 @@
  * Applies `read-min-nodes` and `write-min-nodes` to *definitions*: the libraries of functions, and the search indexes
  * with their aliases. Every node keeps all of them, and may have missed changes while it was away.
  *
- * An acknowledged change is on a write quorum of every partition (`cluster/quorum/all-partitions`). So a read quorum of
+ * An acknowledged change is on a write quorum of every partition (`cluster/replication/all-partitions`). So a read quorum of
  * any one partition includes a node that has it. To *confirm* its definitions, this node asks such a quorum, and each
  * peer responds only when this node has received all definitions that the peer had.
  */
@@ -11,10 +11,10 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import type { CallError } from '../../cluster/bus/rpc.ts';
 import { ASK_DEFINITIONS_SENT } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { isWriteQuorum } from '../../cluster/quorum/all-partitions.ts';
+import { isWriteQuorum } from '../../cluster/replication/all-partitions.ts';
 import { lacksHomes } from '../../cluster/replication/routes.ts';
-import { awaitPeerBarrier } from '../keyspace/peer-barrier.ts';
-import { ANSWER_MS } from './replicated-map.ts';
+import { ANSWER_MS } from '../metadata/replicated-map.ts';
+import { awaitPeerBarrier } from './peer-barrier.ts';
 
 const NOBODY: ReadonlySet<string> = new Set();
 

@@ -4,7 +4,7 @@
  * one that has the change.
  */
 import type { Ring } from '../membership/ring-state.ts';
-import type { Routes } from '../replication/routes.ts';
+import type { Routes } from './routes.ts';
 
 interface ClusterView {
   readonly ring: Ring;
