@@ -46,8 +46,10 @@ const STEPS = stepsOf(
 );
 
 const step = (who: number, line: string, isUndecided = false) => ({ who, line, isUndecided, arrival: 'site' as const });
-/** Regression cases: dropping a write also drops the dot of a later expiry time, which another node then replaces. */
 const FAILED_ONCE: [ReturnType<typeof step>[], number][] = [
+  // An increment removes an expiry time that has lost to a concurrent PERSIST.
+  [[step(1, 'INCR k'), step(0, 'EXPIRE k 9'), step(1, 'EXPIRE k 9'), step(1, 'PERSIST k'), step(0, 'INCR k')], 0],
+  // Dropping a write also drops the dot of a later expiry time, which another node then replaces.
   [[step(0, 'INCR k'), step(2, 'EXPIRE k 9', true), step(2, 'EXPIRE k 9'), step(2, 'drop'), step(0, 'EXPIRE k 9')], 1],
 ];
 

@@ -115,6 +115,9 @@ export class PackedCounters {
       if (isRecent && keys.canFollow(keys.actor, hlc) && entries.recordOf(i) < 0) run = i;
     }
     if (entries.hasDeadlineUpTo(Math.max(keys.scope.now, msOfHlc(keys.clock.current())) + 1)) return false;
+    // `EventWriter.prepareAddition` first removes an expiry time that has lost to a concurrent PERSIST.
+    const isLasting = keys.packed.deadline(address) === 0;
+    if (isLasting && entries.hasDeadlineUpTo(Infinity) && entries.latest(REGISTER_CODE) < 0) return false;
     this.run = run;
     if (run < 0) return true;
     return Number.isSafeInteger(entries.sum(run) + delta) && !this.mayBecomeSimple(entries.buf, entries.starts[run]);
