@@ -12,6 +12,7 @@ import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { runs, scaled, scaledTest, test } from '../../sim/effort.ts';
+import { assertUntil } from '../../sim/enough-cases.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
 import { decodeEvent, encodeEvent, type KeyEvent } from '../core/event.ts';
 import { LARGE_BYTES, MissedEvents } from '../core/recent-events.ts';
@@ -234,7 +235,9 @@ scaledTest('join is idempotent, commutative and associative, and keeps a running
 scaledTest('the events that a replica lacks of a large collection come to the same as a join', async () => {
   const large = 'x'.repeat(LARGE_BYTES);
   let compared = 0;
-  await fc.assert(
+  const isEnough = () => compared > scaled(100, 500);
+  await assertUntil(
+    isEnough,
     fc.property(fc.array(step, { minLength: 10, maxLength: 60, size: 'max' }), (steps) => {
       const h = new History();
       for (const s of steps) {
@@ -260,7 +263,7 @@ scaledTest('the events that a replica lacks of a large collection come to the sa
     }),
     { numRuns: scaled(4, 83, 200) },
   );
-  assert.ok(compared > scaled(100, 500), `${compared} compared`);
+  assert.ok(isEnough(), `${compared} compared`);
 });
 
 scaledTest('states survive their encoding, and a flipped bit is noticed', async () => {

@@ -14,6 +14,7 @@ import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { assertUntil } from '../../sim/enough-cases.ts';
 import { Side } from '../../sim/sides.ts';
 import { oneOf, peek, playTwins, SLOT, stateOf, stepsOf } from '../../sim/twin-stores.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -74,8 +75,9 @@ scaledTest('a counter that three actors change as bytes is what they make of an 
     madeInPlace += made;
     takenInPlace += taken;
   });
-  await fc.assert(property, { numRuns: RUNS + FAILED_ONCE.length, examples: FAILED_ONCE });
-  assert.ok(Math.min(madeInPlace, takenInPlace) > RUNS, `${madeInPlace} made and ${takenInPlace} taken in place`);
+  const isEnough = () => Math.min(madeInPlace, takenInPlace) > RUNS;
+  await assertUntil(isEnough, property, { numRuns: RUNS + FAILED_ONCE.length, examples: FAILED_ONCE });
+  assert.ok(isEnough(), `${madeInPlace} made and ${takenInPlace} taken in place`);
 });
 
 scaledTest('packed entries show the result of the latest step just when a state does', async () => {

@@ -10,7 +10,8 @@ import * as fc from 'fast-check';
 import { EDITS_BEFORE_FOLD } from '../../base/limits.ts';
 import { isEdited } from '../../crdt/strings/edit-log.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
-import { runs, SEED, scaledTest, test } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { assertUntil } from '../../sim/enough-cases.ts';
 import { Side } from '../../sim/sides.ts';
 import { oneOf, playTwins, SLOT, type Step, stateOf, stepsOf } from '../../sim/twin-stores.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -21,8 +22,6 @@ import { applyRecord } from '../write/replica-check.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 
 const RUNS = runs(200, 300);
-/** Random steps may take a fast path too rarely. The comparison then goes on with new ones, in this many rounds. */
-const MAX_ROUNDS = 5;
 
 const isPacked = ({ store }: Side) => store.keys.packed.findKey(0, 'k') !== NOT_PACKED;
 
@@ -57,9 +56,7 @@ async function compare(
   };
   const property = fc.property(steps, async (all) => void (await playTwins(all, { prepare })));
   const isOften = () => Math.min(...taken) > numRuns / 3;
-  await fc.assert(property, { numRuns });
-  for (let round = 1; round < MAX_ROUNDS && !isOften(); round++)
-    await fc.assert(property, { numRuns, seed: SEED + round });
+  await assertUntil(isOften, property, { numRuns });
   assert.ok(isOften(), `the fast paths were taken ${taken} times`);
 }
 

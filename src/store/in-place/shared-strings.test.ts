@@ -9,6 +9,7 @@ import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
+import { assertUntil } from '../../sim/enough-cases.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { PackedKeys } from '../memory/packed-keys.ts';
@@ -122,8 +123,9 @@ for (const [type, lines] of Object.entries(LINES))
         flight.forEach(deliver);
         assert.equal(new Set(sides.map((side) => fingerprint(stateOf(side)))).size, 1);
       });
-      await fc.assert(property, { numRuns: RUNS });
-      assert.ok(inPlace > RUNS / 2, `${inPlace} writes in place`);
+      const isEnough = () => inPlace > RUNS / 2;
+      await assertUntil(isEnough, property, { numRuns: RUNS });
+      assert.ok(isEnough(), `${inPlace} writes in place`);
     },
   );
 

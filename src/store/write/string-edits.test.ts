@@ -13,6 +13,7 @@ import { viewOf } from '../../crdt/view.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { effort, longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
+import { assertUntil } from '../../sim/enough-cases.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
@@ -98,7 +99,9 @@ for (const [name, line, base] of SUBJECTS)
         else assert.equal(sides[0].run('PFCOUNT k'), one.run('PFCOUNT k'));
         if (base !== undefined) assert.ok(bytesAt(one)!.length > 12_000, 'it has become dense');
       });
-      await fc.assert(property, { numRuns: line === piece ? scaled(2, 24, 1000) : effort(13, 500) });
+      await assertUntil(() => folded > 0, property, {
+        numRuns: line === piece ? scaled(2, 24, 1000) : effort(13, 500),
+      });
       assert.ok(folded > 0);
     },
   );
