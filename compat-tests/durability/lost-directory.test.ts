@@ -60,3 +60,36 @@ for (const [name, lose] of cases<[string, (dir: string) => void]>(
     await succeeds('import', file, ...again.at);
     assert.equal(await again.call('GET', 'before'), 'yes');
   });
+
+/** The ways in which logrotate takes a file away, by their directives. */
+const ROTATIONS: [string, (file: string) => void][] = [
+  ['copytruncate', (file) => fs.truncateSync(file)],
+  ['nocreate', (file) => fs.renameSync(file, `${file}.1`)],
+  [
+    'create',
+    (file) => {
+      fs.renameSync(file, `${file}.1`);
+      fs.writeFileSync(file, '');
+    },
+  ],
+];
+
+for (const [how, rotate] of cases(ROTATIONS.slice(0, 1), ROTATIONS.slice(1)))
+  for (const stopsAtOnce of [false, true])
+    scaledTest(
+      `a journal that is rotated with ${how} loses nothing at a stop ${stopsAtOnce ? 'at once' : 'after the refusal'}`,
+      async (t) => {
+        const dir = temporaryDirectory(t);
+        const server = await embedOn(t, dir);
+        await server.call('SET', 'before', 'yes');
+        rotate(journalWith(dir));
+        await server.call('INCR', 'count').catch(() => {});
+        if (!stopsAtOnce) await eventually(() => assert.rejects(server.call('INCR', 'count'), { message: /^MISCONF/ }));
+        const count = await server.call('GET', 'count');
+        await server.terminate();
+        assert.match(server.readLog(), /no tool may rotate/);
+        const again = await embedOn(t, dir);
+        assert.deepEqual([await again.call('GET', 'before'), await again.call('GET', 'count')], ['yes', count]);
+        assert.equal(await again.call('SET', 'after', 'yes'), 'OK');
+      },
+    );

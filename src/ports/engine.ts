@@ -151,6 +151,8 @@ export interface Losses {
 export interface EngineListener {
   /** Called when a write has found the disk full, and the reserve has been released to make room. */
   onDiskFull(): void;
+  /** Called when an fsync has failed. `what` names the files for an operator, and `Engine.repair` must follow. */
+  onSyncFailure(what: string, error: Error): void;
   /** Called when a read has found damage in the structure that holds the rows. */
   onDamage(why: string): void;
 }
@@ -176,8 +178,10 @@ export interface Engine {
   appendNow?(seq: number, bytes: Buffer, length: number): boolean;
   /** Sets the policy of all appends that are called after this. */
   setSync(policy: SyncPolicy): Promise<void>;
-  /** Makes everything appended so far survive a power cut. */
+  /** Makes everything appended so far survive a power cut, even if an earlier call has failed. */
   syncJournal(): Promise<void>;
+  /** Stores anew what failed fsyncs have left in doubt, in all files. Absent in an engine without files. */
+  repair?(): Promise<void>;
   /**
    * Reads the journal, oldest first, which a start must do before it appends. Damage ends the journal, and is recorded in
    * `losses`. Resolves with the number of the last batch, even if that is dropped. Later batches need higher numbers.
@@ -263,7 +267,7 @@ export interface Engine {
   readonly losses?: Losses;
   /**
    * Reserves disk space, and returns unused space to the operating system. It is called every second. Rejects with
-   * `DATA_GONE` if the files no longer exist. Absent in an engine without files.
+   * `DATA_GONE` if a file was taken away. Absent in an engine without files.
    */
   keepRoom?(): Promise<Room>;
   /** Returns the sizes of the rows and of the journal on disk, in bytes. */

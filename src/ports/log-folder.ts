@@ -4,6 +4,8 @@
  */
 
 export interface PlainFile {
+  /** Tells the file from another one that has taken its name. */
+  readonly id: number;
   size(): Promise<number>;
   /** Reads into a new buffer, which is shorter than `length` only at the end of the file. */
   read(at: number, length: number): Promise<Buffer>;
@@ -12,8 +14,8 @@ export interface PlainFile {
    * @param isSynced true if these bytes must be on the disk when the call resolves
    */
   write(parts: readonly Buffer[], at: number, isSynced: boolean): Promise<void>;
-  /** Writes bytes[0, length) on the calling thread, and does not sync them. It throws unless all were written. */
-  writeNow(bytes: Buffer, length: number, at: number): void;
+  /** Writes bytes[0, length) and then `rest` on the calling thread, without a sync. It throws unless all were written. */
+  writeNow(bytes: Buffer, length: number, rest: readonly Buffer[], at: number): void;
   /**
    * Writes bytes at the beginning of the file within a few ms, unless a later write there comes first. The call never
    * blocks, and a failure is not reported.
@@ -31,6 +33,8 @@ export interface LogFolder {
   list(): Promise<string[]>;
   /** Opens a file, and creates it if it is missing. */
   open(name: string): Promise<PlainFile>;
+  /** Resolves with the id, the size and some bytes of the file that has this name now, or with null if none has. */
+  inspect(name: string, at: number, length: number): Promise<{ id: number; size: number; bytes: Buffer } | null>;
   rename(from: string, to: string): Promise<void>;
   /** Removes a file, if it exists. */
   remove(name: string): Promise<void>;

@@ -177,6 +177,7 @@ export class Store {
     const damage = (this.damage = new Damage(keys, log));
     engine.listen?.({
       onDiskFull: () => journal.onDiskFull(),
+      onSyncFailure: (what, error) => journal.onSyncFailure(what, error),
       onDamage: (why) => {
         if (!options.isSalvage) damage.fileIsDamaged(why);
       },
@@ -417,9 +418,14 @@ export class Store {
     try {
       await this.replay.stop();
       await this.regrouper.stop();
-      if (this.keys.partitionsToReplay === 0) await this.checkpointer.finishLarge();
+      // A file of the journal may have been taken away since the last check, and the next start would miss it.
+      await this.journal.checkFreeSpace();
+      if (this.keys.partitionsToReplay === 0) {
+        if (this.journal.needsCheckpoint) await this.checkpointer.drain().catch(() => {});
+        await this.checkpointer.finishLarge();
+      }
       await this.checkpointer.stop();
-      await this.syncJournal();
+      await this.journal.syncForStop();
       await this.timestamping.endLease();
     } finally {
       this.journal.stop();

@@ -8,8 +8,10 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { promisify } from 'node:util';
+import { sumOf } from '../../base/lists.ts';
 import type { LogFolder, PlainFile } from '../../ports/log-folder.ts';
 import { PRIVATE_FILE_MODE } from './backup-permissions.ts';
+import { nullIfMissing } from './loss-file.ts';
 import { syncDirectory } from './replace-file.ts';
 
 /** An unsynced write is slow if it takes this many ms, and one more for each `BYTES_PER_MS`. */
@@ -24,7 +26,7 @@ const SOON_MS = 10;
 /** On macOS, `O_DSYNC` leaves the bytes in the drive's cache, whereas Node.js's fsync does not. */
 const HAS_DSYNC = process.platform === 'linux';
 
-const { O_RDWR, O_WRONLY, O_CREAT, O_DSYNC } = fs.constants;
+const { O_RDONLY, O_RDWR, O_WRONLY, O_CREAT, O_DSYNC } = fs.constants;
 const open = promisify(fs.open);
 const close = promisify(fs.close);
 const read = promisify(fs.read);
@@ -58,7 +60,21 @@ export class DiskFolder implements LogFolder {
 
   async open(name: string): Promise<PlainFile> {
     const file = path.join(this.directory, name);
-    return new DiskFile(this, file, await open(file, O_RDWR | O_CREAT, PRIVATE_FILE_MODE));
+    const descriptor = await open(file, O_RDWR | O_CREAT, PRIVATE_FILE_MODE);
+    const { ino } = await fstat(descriptor).catch((error) => close(descriptor).then(() => Promise.reject(error)));
+    return new DiskFile(this, file, descriptor, ino);
+  }
+
+  async inspect(name: string, at: number, length: number): ReturnType<LogFolder['inspect']> {
+    const file = path.join(this.directory, name);
+    const stat = await fs.promises.stat(file).catch(nullIfMissing);
+    if (stat === null) return null;
+    const bytes = Buffer.alloc(length);
+    if (length > 0) {
+      const descriptor = await open(file, O_RDONLY);
+      await read(descriptor, bytes, 0, length, at).finally(() => close(descriptor));
+    }
+    return { id: stat.ino, size: stat.size, bytes };
   }
 
   rename(from: string, to: string): Promise<void> {
@@ -75,6 +91,7 @@ export class DiskFolder implements LogFolder {
 }
 
 class DiskFile implements PlainFile {
+  readonly id: number;
   private readonly folder: DiskFolder;
   private readonly file: string;
   /** It is -1 after `close`, so that a late call can't reach the next file that gets the same number. */
@@ -85,7 +102,8 @@ class DiskFile implements PlainFile {
   private writingSoon: Promise<unknown> | null = null;
   private pause: NodeJS.Timeout | null = null;
 
-  constructor(folder: DiskFolder, file: string, descriptor: number) {
+  constructor(folder: DiskFolder, file: string, descriptor: number, inode: number) {
+    this.id = inode;
     this.folder = folder;
     this.file = file;
     this.descriptor = descriptor;
@@ -120,10 +138,14 @@ class DiskFile implements PlainFile {
     else if (!isDirect) await this.sync();
   }
 
-  writeNow(bytes: Buffer, length: number, at: number): void {
+  writeNow(bytes: Buffer, length: number, rest: readonly Buffer[], at: number): void {
     const began = performance.now();
-    if (fs.writeSync(this.descriptor, bytes, 0, length, at) < length) throw new Error('the write was cut short');
-    this.folder.onWritten(began, length);
+    const written =
+      rest.length === 0
+        ? fs.writeSync(this.descriptor, bytes, 0, length, at)
+        : fs.writevSync(this.descriptor, [bytes.subarray(0, length)].concat(rest), at);
+    if (written < length + sumOf(rest, lengthOf)) throw new Error('the write was cut short');
+    this.folder.onWritten(began, written);
   }
 
   writeSoon(bytes: Buffer): void {
@@ -165,6 +187,8 @@ class DiskFile implements PlainFile {
     if (descriptor >= 0) await close(descriptor);
   }
 }
+
+const lengthOf = (part: Buffer) => part.length;
 
 function writev(descriptor: number, parts: readonly Buffer[], at: number): Promise<number> {
   return new Promise((resolve, reject) => fs.writev(descriptor, parts, at, (e, n) => (e ? reject(e) : resolve(n))));

@@ -123,6 +123,11 @@ export class DiskRoom {
     while (!(await this.withReserve(transaction)));
   }
 
+  /** Creates the reserve if it is missing, and reports the free space. It leaves `data.db` alone. */
+  measureOnly(): Promise<Room> {
+    return this.reserve.keep();
+  }
+
   /** Returns some empty pages to the system, creates the reserve if it is missing, and reports the free space. */
   async keep(): Promise<Room> {
     if (!this.data.isTaken) await this.giveUpLog();

@@ -186,23 +186,47 @@ async function withoutLog(directory: string, name: string): Promise<SqliteEngine
   return open(copy);
 }
 
-test('after a failed fsync of the journal, the next one writes again what the system may have dropped', async (t) => {
-  const directory = freshDirectory();
+test('after a failed fsync of the journal, a backup and a start have what the system has dropped', async () => {
+  const [directory, backup] = [freshDirectory(), freshDirectory()];
   const engine = await open(directory);
   await append(engine, 1, 'one');
   await failsToSync(() => engine.syncJournal());
   await append(engine, 2, 'two');
   const file = journalWith(directory);
-  const { mock: writes } = t.mock.method((await import('node:fs')).default, 'writev');
-  syncBuiltinESMExports();
-  await engine.syncJournal();
-  const written = writes.calls.map(({ arguments: [, parts] }) => Buffer.concat(parts as Buffer[]));
-  writes.restore();
-  syncBuiltinESMExports();
-  assert.ok(written.some((bytes) => bytes.equals(fs.readFileSync(file))));
+  fs.writeFileSync(file, Buffer.alloc(fs.statSync(file).size));
+  await engine.backup(backup);
   await append(engine, 3, 'three');
-  await engine.syncJournal();
-  assert.equal((await journal(engine)).length, 3);
+  await engine.close();
+  for (const [where, count] of [
+    [directory, 3],
+    [backup, 2],
+  ] as const) {
+    const again = await open(where);
+    assert.deepEqual(
+      (await journal(again)).map(([, text]) => text),
+      ['one', 'two', 'three'].slice(0, count),
+    );
+    await again.close();
+  }
+});
+
+test('rows that are lost before a failed fsync is noticed never reach the database', async () => {
+  const directory = freshDirectory();
+  let engine = await open(directory);
+  await transaction(engine, batch({ puts: [{ pos: 4, key: 'old', state: 'v' }] }));
+  await engine.syncRows();
+  const wal = path.join(directory, 'data.db-wal');
+  const synced = fs.statSync(wal).size;
+  await transaction(engine, batch({ puts: [{ pos: 5, key: 'k', state: 'v' }] }));
+  const bytes = fs.readFileSync(wal);
+  fs.writeFileSync(wal, bytes.fill(0xff, bytes.length - 100));
+  assert.ok(bytes.length > synced);
+  await failsToSync(() => engine.syncRows());
+  for (const attempt of [() => engine.repair(), () => engine.syncRows(), () => engine.beginRows()])
+    await assert.rejects(attempt, /data.db-wal has lost rows after a failed fsync/);
+  await engine.close();
+  engine = await open(directory);
+  assert.deepEqual([shown(await engine.range(0, 0, 10, 10)), await engine.verify()], [['0/4/old=v'], null]);
   await engine.close();
 });
 
@@ -211,6 +235,8 @@ test('after a failed fsync of rows, the next one writes them again', async () =>
   const engine = await open(directory);
   await transaction(engine, batch({ puts: [{ pos: 5, key: 'k', state: 'v' }] }));
   await failsToSync(() => engine.syncRows());
+  const wal = path.join(directory, 'data.db-wal');
+  fs.writeFileSync(wal, fs.readFileSync(wal).fill(0));
   await engine.syncRows();
   const left = await withoutLog(directory, 'data.db');
   assert.deepEqual(shown(await left.range(0, 0, 10, 10)), ['0/5/k=v']);

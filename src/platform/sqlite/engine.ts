@@ -25,8 +25,10 @@ import type {
   RowMove,
   SyncPolicy,
 } from '../../ports/engine.ts';
+import { isDiskFull } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { logFiles } from '../../store/log/format.ts';
+import { GROUP_LOGS } from '../../store/log/group-logs.ts';
 import { makePrivateDirectory } from '../os/backup-permissions.ts';
 import { type BackupSource, clearBackups, expectFinished, SqliteBackup } from './backup.ts';
 import { Conversion } from './conversion.ts';
@@ -97,6 +99,8 @@ export class SqliteEngine extends RowReader implements Engine {
   private readonly room: DiskRoom;
   /** The inodes of the open files, by name. They reveal when a file is deleted or moved. */
   private readonly inodes = new Map<string, number>();
+  /** The first file that was found to be taken away, or null. */
+  private gone: string | null = null;
   /** The backups in progress. */
   private readonly backups = new Set<Backup>();
   private listener: EngineListener | null = null;
@@ -115,12 +119,14 @@ export class SqliteEngine extends RowReader implements Engine {
     this.files = new DataFiles(options.directory, options.log);
     this.data = this.files.handle(DATA);
     this.reader = this.files.handle(DATA);
-    this.dataWal = new WalSync(this.data);
+    this.dataWal = new WalSync(this.data, (error) => this.listener?.onSyncFailure(DATA, error));
     this.node = new NodeFile(this.files);
     this.hints = new HintsFile(this.files);
     this.groups = new GroupFiles(this.files);
     this.room = new DiskRoom(options.directory, this.data, () => this.listener?.onDiskFull());
     this.journal = new JournalFile(this.files);
+    this.journal.log.onSyncFailure = (error) => this.listener?.onSyncFailure('the journal', error);
+    this.groups.logs.log.onSyncFailure = (error) => this.listener?.onSyncFailure(GROUP_LOGS, error);
   }
 
   listen(listener: EngineListener): void {
@@ -168,6 +174,7 @@ export class SqliteEngine extends RowReader implements Engine {
 
   async keepRoom(): Promise<Room> {
     await this.checkFiles();
+    if (this.dataWal.hasFailed) return this.room.measureOnly();
     if (this.orphans && !this.data.isTaken) await this.data.inTurn(() => this.deleteOrphans()).catch(() => {});
     const room = await this.room.keep();
     const [fileBytes, isShort] = [this.room.maxLogBytes / LOG_FILE_DIVISOR, isShortOf(room)];
@@ -175,31 +182,39 @@ export class SqliteEngine extends RowReader implements Engine {
     return isShort ? this.room.keep() : room;
   }
 
-  /** Throws if a file was deleted or moved. Writes to such a file still succeed, but their data would be lost. */
+  /** Throws if a file was deleted, moved or replaced. Writes to such a file still succeed, but their data would be lost. */
   private async checkFiles(): Promise<void> {
     const { directory } = this.options;
     const files = [...this.inodes];
-    const inJournal = () => this.journal.log.files.map(({ name }) => name);
-    const expected = inJournal();
     // The calls run together, so that their results wake the event loop only once.
-    const [listed, found] = await Promise.all([
-      fs.promises.readdir(directory).catch(() => expected),
+    const [found, ofJournal, ofGroups] = await Promise.all([
       Promise.all(files.map(([name]) => fs.promises.stat(path.join(directory, name)).catch(() => null))),
+      this.journal.log.findLostFile(),
+      this.groups.logs.log.findLostFile(),
     ]);
-    const gone =
-      files.find(([, inode], i) => found[i]?.ino !== inode)?.[0] ??
-      expected.find((name) => !listed.includes(name) && inJournal().includes(name));
-    if (gone === undefined) return;
-    throw new GrammeError(
-      'DATA_GONE',
-      `${path.join(directory, gone)} was deleted or moved while the server runs: save its keys with 'gramme export', then start it again`,
-    );
+    const ofSqlite = files.find(([, inode], i) => found[i]?.ino !== inode)?.[0];
+    this.gone ??= ofSqlite ?? ofJournal ?? ofGroups;
+    if (this.gone === null) return;
+    // Without `data.db`, the directory may be another server's by now.
+    if (ofSqlite === undefined && ofJournal !== null) this.journal.log.leaveFiles().catch(() => {});
+    const what = `${path.join(directory, this.gone)} was deleted or moved while the server runs`;
+    const advice = "save its keys with 'gramme export', then start it again";
+    const rotation = this.gone.endsWith('.log') ? '. The file holds data, so no tool may rotate or replace it' : '';
+    throw new GrammeError('DATA_GONE', `${what}: ${advice}${rotation}`);
+  }
+
+  async repair(): Promise<void> {
+    await this.room.withReserve(() => this.journal.log.sync());
+    await this.room.withReserve(() => this.groups.logs.log.sync());
+    if (this.dataWal.hasFailed) await this.room.withReserve(() => this.syncRows());
   }
 
   async close(): Promise<void> {
     await this.rollbackRows();
     await Promise.allSettled([...this.backups].map((backup) => backup.end()));
     await this.reader.close();
+    // SQLite copies its log into the database when it is closed.
+    if (this.dataWal.hasFailed) await this.syncRows().catch(() => {});
     await this.data.inTurn(() => this.data.close());
     await this.dataWal.close();
     await this.journal.log.close();
@@ -223,7 +238,13 @@ export class SqliteEngine extends RowReader implements Engine {
   }
 
   appendLog(step: LogStep, keepFrom: number): Promise<void> {
-    return this.room.withReserve(() => this.groups.logs.append(step, keepFrom));
+    return this.room
+      .withReserve(() => this.groups.logs.append(step, keepFrom))
+      .catch((error) => {
+        // Each write of this log includes its fsync. The groups have their own rules for a full disk.
+        if (!isDiskFull(error)) this.listener?.onSyncFailure(GROUP_LOGS, error);
+        throw error;
+      });
   }
 
   readLogs(): Promise<LogStep[]> {
@@ -291,6 +312,7 @@ export class SqliteEngine extends RowReader implements Engine {
   async beginRows(): Promise<void> {
     this.endRows = await this.data.takeTurn();
     try {
+      await this.dataWal.beforeWriting();
       await this.deleteOrphans();
       this.transaction = { free: this.room.free, bytes: 0, orphans: this.room.isTight ? [] : undefined };
       await this.data.exec('BEGIN IMMEDIATE');
@@ -349,7 +371,10 @@ export class SqliteEngine extends RowReader implements Engine {
 
   async clearAhead(db: number): Promise<void> {
     if (!this.room.isTight) return;
-    await this.data.inTurn(() => this.room.deleteInSteps((rows) => clearDatabase(this.data, db, rows)));
+    await this.data.inTurn(async () => {
+      await this.dataWal.beforeWriting();
+      await this.room.deleteInSteps((rows) => clearDatabase(this.data, db, rows));
+    });
   }
 
   // ------------------------------------------------------------------ reading

@@ -143,6 +143,8 @@ export class SimDisk {
   times: DiskTimes = FAST_DISK;
   /** Why writes fail, as a full disk or a broken one says it; null when they don't. */
   failing: string | null = null;
+  /** Why the fsyncs of the logs fail while their writes still reach the system's cache; null when they don't. */
+  failingSyncs: string | null = null;
   /** The number of writes that have not failed. */
   writeCount = 0;
   /** The calls that hang until `endHang`, or null. */
@@ -290,7 +292,11 @@ export class SimEngine implements Engine {
     const { disk } = this;
     return {
       read: (effect) => this.call({ part, freeAtMs: 0 }, false, effect),
-      write: (syncs, effect) => this.write({ part, freeAtMs: 0 }, syncs, effect),
+      write: (syncs, effect) =>
+        this.write({ part, freeAtMs: 0 }, syncs, () => {
+          if (syncs && disk.failingSyncs !== null) throw new Error(disk.failingSyncs);
+          return effect();
+        }),
       writeNow: (effect) => {
         if (disk.failing !== null) throw new Error(disk.failing);
         disk.writeCount++;

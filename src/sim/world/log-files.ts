@@ -4,6 +4,9 @@
  * A kill loses nothing that the system has accepted. A power cut decides for each unsynced sector by itself whether the
  * disk has it, so writes are torn, and are stored out of order. A file keeps its old or its new size, and the folder
  * keeps a random prefix of the unsynced changes to its list of files.
+ *
+ * A failed sync is as on Linux: the system still shows the bytes, but no later sync stores them unless they are written
+ * again. They are gone when they leave the cache.
  */
 import { assert } from '../../base/assert.ts';
 import { tryOr } from '../../base/errors.ts';
@@ -21,13 +24,19 @@ export interface Calls {
   isQuick(): boolean;
 }
 
+let lastFileId = 0;
+
 export class SimPlainFile {
+  readonly id = ++lastFileId;
   /** The file is buf[0, size) to the system. All further bytes of `buf` are zeros. */
   private buf = Buffer.alloc(0);
   size = 0;
   private syncedSize = 0;
   /** For each sector with unsynced changes, what the disk has there. */
   private readonly unsynced = new Map<number, Buffer>();
+
+  /** The same for each sector that a sync has failed to store. */
+  private readonly failed = new Map<number, Buffer>();
 
   read(at: number, length: number): Buffer {
     return Buffer.from(this.buf.subarray(Math.min(at, this.size), Math.min(at + length, this.size)));
@@ -47,12 +56,24 @@ export class SimPlainFile {
 
   private willChange(from: number, to: number): void {
     if (to + SECTOR_BYTES > this.buf.length) this.buf = Buffer.concat([this.buf], 2 * (to + SECTOR_BYTES));
-    for (let at = from - (from % SECTOR_BYTES); at < to; at += SECTOR_BYTES)
-      if (!this.unsynced.has(at))
-        this.unsynced.set(
-          at,
-          at < this.syncedSize ? Buffer.from(this.buf.subarray(at, at + SECTOR_BYTES)) : EMPTY_SECTOR,
-        );
+    for (let at = from - (from % SECTOR_BYTES); at < to; at += SECTOR_BYTES) {
+      if (this.unsynced.has(at)) continue;
+      const shown = () => (at < this.syncedSize ? Buffer.from(this.buf.subarray(at, at + SECTOR_BYTES)) : EMPTY_SECTOR);
+      this.unsynced.set(at, this.failed.get(at) ?? shown());
+      this.failed.delete(at);
+    }
+  }
+
+  failSync(): void {
+    for (const [at, old] of this.unsynced) this.failed.set(at, old);
+    this.unsynced.clear();
+  }
+
+  /** Drops the file's clean sectors from the cache, as a shortage of memory does. */
+  evict(): void {
+    for (const [at, old] of this.failed) old.copy(this.buf, at);
+    this.failed.clear();
+    this.buf.fill(0, this.size);
   }
 
   /** Syncs the sectors that have bytes in [from, to). */
@@ -62,6 +83,7 @@ export class SimPlainFile {
   }
 
   powerCut(random: SeededRandom): void {
+    this.evict();
     const lostShare = random.pick([0, 0.1, 0.5, 1]);
     for (const [at, old] of this.unsynced) if (random.next() < lostShare) old.copy(this.buf, at);
     if (random.next() < lostShare) this.size = this.syncedSize;
@@ -139,6 +161,11 @@ export class SimFolder implements LogFolder {
     return openFile(files.listing.get(name)!, this.calls);
   }
 
+  async inspect(name: string, at: number, length: number): ReturnType<LogFolder['inspect']> {
+    const file = this.files().listing.get(name);
+    return file === undefined ? null : { id: file.id, size: file.size, bytes: file.read(at, length) };
+  }
+
   rename(from: string, to: string): Promise<void> {
     return this.calls.write(false, () =>
       this.files().change((listing) => listing.set(to, listing.get(from)!).delete(from)),
@@ -160,21 +187,28 @@ function openFile(content: SimPlainFile, calls: Calls): PlainFile {
     assert(isOpen, 'a closed file is not used');
     return content;
   };
+  const failSync = (error: Error): never => {
+    content.failSync();
+    throw error;
+  };
   return {
+    id: content.id,
     size: async () => file().size,
     read: (at, length) => calls.read(() => file().read(at, length)),
     // A process that dies during a synced write may leave its bytes unsynced.
     write: async (parts, at, isSynced) => {
-      const end = await calls.write(isSynced, () => {
+      const written = calls.write(isSynced, () => {
         const bytes = Buffer.concat(parts);
         file().write(bytes, at);
         return at + bytes.length;
       });
+      const end = await (isSynced ? written.catch(failSync) : written);
       if (isSynced) file().sync(at, end);
     },
-    writeNow: (bytes, length, at) => calls.writeNow(() => file().write(bytes.subarray(0, length), at)),
+    writeNow: (bytes, length, rest, at) =>
+      calls.writeNow(() => file().write(Buffer.concat([bytes.subarray(0, length)].concat(rest)), at)),
     writeSoon: (bytes) => tryOr(() => calls.writeNow(() => file().write(bytes, 0)), undefined),
-    sync: () => calls.write(true, () => file().sync()),
+    sync: () => calls.write(true, () => file().sync()).catch(failSync),
     truncate: (length) => calls.write(false, () => file().truncate(length)),
     close: async () => {
       isOpen = false;

@@ -21,15 +21,18 @@ export class FileSupply {
   private readonly folder: LogFolder;
   private readonly log: string;
   private readonly random: Random;
+  private readonly onSyncFailure: (error: Error) => never;
 
-  constructor(folder: LogFolder, log: string, random: Random) {
+  /** @param onSyncFailure is given the error of a failed fsync, and throws it */
+  constructor(folder: LogFolder, log: string, random: Random, onSyncFailure: (error: Error) => never) {
+    this.onSyncFailure = onSyncFailure;
     this.folder = folder;
     this.log = log;
     this.random = random;
   }
 
   /** Resolves with an open file that has no records, and whose name would survive a power cut. */
-  async take(filledBytes: number): Promise<FileName & { file: PlainFile }> {
+  async take(filledBytes: number): Promise<FileName & { file: PlainFile; size: number }> {
     const { folder } = this;
     const next = newFileName(this.log, ++this.lastSerial, this.random);
     const spare = this.spares.shift();
@@ -37,9 +40,10 @@ export class FileSupply {
     try {
       if (spare !== undefined) await folder.rename(spare, next.name);
       file = await folder.open(next.name);
-      if (this.hasRoom && filledBytes > 0) await fill(file, filledBytes);
-      await folder.sync();
-      return { ...next, file };
+      if (this.hasRoom && filledBytes > 0 && (await fill(file, filledBytes)))
+        await file.sync().catch(this.onSyncFailure);
+      await folder.sync().catch(this.onSyncFailure);
+      return { ...next, file, size: await file.size() };
     } catch (error) {
       await file?.close().catch(() => {});
       await this.remove(spare === undefined ? [next.name] : [spare, next.name]);
@@ -59,13 +63,17 @@ export class FileSupply {
   }
 }
 
-/** Extends a file with zeros. If the disk has no room for them, the file is left empty and grows with its records. */
-async function fill(file: PlainFile, bytes: number): Promise<void> {
+/**
+ * Extends a file with zeros, and resolves with true if it has written any. If the disk has no room for them, the file is
+ * left empty and grows with its records.
+ */
+async function fill(file: PlainFile, bytes: number): Promise<boolean> {
   const from = await file.size();
   try {
     for (let at = from; at < bytes; at += ZEROS.length) await file.write([ZEROS.subarray(0, bytes - at)], at, false);
-    if (from < bytes) await file.sync();
+    return from < bytes;
   } catch {
     await file.truncate(0);
+    return false;
   }
 }

@@ -7,6 +7,7 @@
 import { crc32 } from 'node:zlib';
 import { putU32, putU53, u32At, u53At } from '../../base/bytes.ts';
 import { crcOf } from '../../base/hash.ts';
+import { sumOf } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { PlainFile } from '../../ports/log-folder.ts';
@@ -22,6 +23,8 @@ export const HEADER_BYTES = SYNCED_AT + 7;
 export const MARK_BYTES = 4 + 3 * 7;
 /** A file is read in pieces of this many bytes, or of one record. */
 const READ_BYTES = 256 * 1024;
+/** A record up to this size is copied behind its header, so that it needs one checksum and is one part of a write. */
+export const COPIED_BYTES = 16 * 1024;
 
 export interface FileName {
   readonly name: string;
@@ -45,6 +48,15 @@ export interface LogRecord extends Numbers {
   /** The offsets in the file at which the header begins, and at which the bytes end. */
   readonly at: number;
   readonly end: number;
+}
+
+export type EachRecord = (record: LogRecord) => Promise<void> | void;
+export type ReadableFile = Pick<PlainFile, 'size' | 'read'>;
+
+/** A record that is about to be written. Its bytes are the parts, one behind the other. */
+export interface NewRecord {
+  readonly number: number;
+  readonly parts: readonly Buffer[];
 }
 
 /** The *mark* holds what the records can't say about themselves. It may be behind the truth, but is never ahead. */
@@ -92,18 +104,46 @@ export function putHeader(buf: Buffer, end: number, rest: readonly Buffer[], tag
   putU32(buf, 0, crc);
 }
 
+export const lengthOf = (parts: readonly Buffer[]) => sumOf(parts, (part) => part.length);
+
+/**
+ * Returns the parts of one write of these records.
+ * @param before what the header of the first record says about the earlier records
+ */
+export function encodeRecords(records: readonly NewRecord[], tag: Buffer, before: Omit<Numbers, 'number'>): Buffer[] {
+  const isCopied = records.map(({ parts }) => lengthOf(parts) <= COPIED_BYTES);
+  const copiedBytes = records.reduce((sum, { parts }, i) => sum + (isCopied[i] ? lengthOf(parts) : 0), 0);
+  const buf = Buffer.allocUnsafe(records.length * HEADER_BYTES + copiedBytes);
+  const all: Buffer[] = [];
+  let [from, at, previous] = [0, 0, before.previous];
+  for (const [i, { number, parts }] of records.entries()) {
+    const record = buf.subarray(at);
+    let end = HEADER_BYTES;
+    if (isCopied[i]) for (const part of parts) end += part.copy(record, end);
+    putHeader(record, end, isCopied[i] ? [] : parts, tag, { number, previous, synced: before.synced });
+    [at, previous] = [at + end, number];
+    if (isCopied[i]) continue;
+    all.push(buf.subarray(from, at));
+    for (const part of parts) all.push(part);
+    from = at;
+  }
+  if (from < at) all.push(buf.subarray(from, at));
+  return all;
+}
+
+/** Returns true if these bytes begin like a record of the file with this tag. */
+export function hasTag(bytes: Buffer, tag: Buffer): boolean {
+  return tag.equals(bytes.subarray(TAG_AT, LENGTH_AT));
+}
+
 /** Passes on all sound records of a file in order, including those behind a bad one. Their bytes stay valid. */
-export async function readRecords(
-  file: PlainFile,
-  tag: Buffer,
-  each: (record: LogRecord) => Promise<void> | void,
-): Promise<void> {
+export async function readRecords(file: ReadableFile, tag: Buffer, each: EachRecord, from = 0): Promise<void> {
   const [low, high] = [u32At(tag, 0), u32At(tag, 4)];
   let size = await file.size();
   /** `buf` holds the file's bytes from the offset `base` on. */
   let buf: Buffer = Buffer.alloc(0);
   let base = 0;
-  for (let at = 0, needed = HEADER_BYTES; at + HEADER_BYTES <= size;) {
+  for (let at = from, needed = HEADER_BYTES; at + HEADER_BYTES <= size;) {
     if (at + needed > base + buf.length) {
       const length = Math.min(size - at, Math.max(needed, READ_BYTES));
       [buf, base] = [await file.read(at, length), at];
@@ -113,8 +153,8 @@ export async function readRecords(
     needed = HEADER_BYTES;
     const start = at - base;
     const end = start + HEADER_BYTES + u32At(buf, start + LENGTH_AT);
-    const hasTag = u32At(buf, start + TAG_AT) === low && u32At(buf, start + TAG_AT + 4) === high;
-    const isCandidate = (hasTag || breaks.readsReusedFiles) && base + end <= size;
+    const isTagged = u32At(buf, start + TAG_AT) === low && u32At(buf, start + TAG_AT + 4) === high;
+    const isCandidate = (isTagged || breaks.readsReusedFiles) && base + end <= size;
     if (isCandidate && end > buf.length) needed = end - start;
     else if (isCandidate && crcOf(buf, start + TAG_AT, end) === u32At(buf, start)) {
       const pending = each({

@@ -2,6 +2,8 @@
  * Stores the replicated logs of all key groups in one `RecordLog`. Each save of a group, a *step*, is one synced record,
  * which also says from which step on that group's steps are still *live*.
  *
+ * The steps that arrive during a write share the next one (group commit), so busy groups do not queue for fsyncs.
+ *
  * A file is given up when it has no live step. The last step of an idle group stays live for ever, so the live steps of
  * an old file are appended again.
  */
@@ -11,13 +13,23 @@ import { sumOf } from '../../base/lists.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { LogStep } from '../../ports/engine.ts';
 import type { LogFolder } from '../../ports/log-folder.ts';
-import type { LogRecord } from './format.ts';
+import { type LogRecord, lengthOf } from './format.ts';
 import { RecordLog } from './record-log.ts';
 
 /** Every file's name begins with this, so that an operator can delete them all with one pattern. */
 export const GROUP_LOGS = 'groups.db';
 /** Steps are appended again only if the log has more files than this, and if most of its bytes are obsolete. */
 const MAX_FILES = 2;
+/** A write takes no further step once it has this many bytes. The disk then needs longer for them than for the fsync. */
+const WRITE_BYTES = 8 * 1024 * 1024;
+
+/** A record that waits for the next write. */
+interface Waiting {
+  readonly parts: readonly Buffer[];
+  /** Is called with the record's number when it is synced. */
+  readonly onSynced: (number: number) => void;
+  readonly done: PromiseWithResolvers<void>;
+}
 
 interface LiveStep {
   readonly seq: number;
@@ -49,7 +61,8 @@ export class GroupLogs {
   private live = new Map<string, LiveStep[]>();
   /** A failed append uses up its number, because its record may have been stored. */
   private lastNumber = 0;
-  private lastAppend: Promise<unknown> = Promise.resolve();
+  private readonly waiting: Waiting[] = [];
+  private writing: Promise<void> | null = null;
   private tidying: Promise<void> | null = null;
 
   constructor(folder: LogFolder, random: Random) {
@@ -72,7 +85,8 @@ export class GroupLogs {
         for (; group.keepFrom < keepFrom; group.keepFrom++) group.steps.delete(group.keepFrom);
         if (step.seq < group.keepFrom) group.steps.delete(step.seq);
       },
-      async ({ isDamage, recordsBehind }) => {
+      async ({ isDamage, isUnreadable, recordsBehind }) => {
+        if (isUnreadable) throw damaged("its end can't be read");
         if (isDamage) throw damaged(recordsBehind > 0 ? 'a step is damaged' : 'its latest steps are missing');
       },
     );
@@ -92,27 +106,47 @@ export class GroupLogs {
   /** Appends a step, and ends the life of its group's steps before `keepFrom`. Resolves when the step is synced. */
   append(step: LogStep, keepFrom: number): Promise<void> {
     const parts = partsOfStep(step, keepFrom);
-    return this.inTurn(async () => {
-      const number = ++this.lastNumber;
-      await this.log.append(number, parts);
+    return this.write(parts, (number) => {
       const steps = this.live.getOrInsertComputed(step.group, () => []);
-      steps.push({ seq: step.seq, number, bytes: sumOf(parts, (part) => part.length) });
+      steps.push({ seq: step.seq, number, bytes: lengthOf(parts) });
       steps.splice(
         0,
         steps.findIndex(({ seq }) => seq >= keepFrom),
       );
-      if (this.log.files.length < 2) return;
-      // After a failure the files stay, and the next step tries again.
-      this.tidying ??= this.tidy()
-        .catch(() => {})
-        .finally(() => (this.tidying = null));
     });
   }
 
-  private inTurn(work: () => Promise<void>): Promise<void> {
-    const done = this.lastAppend.then(work);
-    this.lastAppend = done.catch(() => {});
-    return done;
+  private write(parts: readonly Buffer[], onSynced: Waiting['onSynced']): Promise<void> {
+    const done = Promise.withResolvers<void>();
+    this.waiting.push({ parts, onSynced, done });
+    // The first write begins after the caller's turn, in which other groups may save too.
+    this.writing ??= Promise.resolve().then(() => this.writeWaiting());
+    return done.promise;
+  }
+
+  private async writeWaiting(): Promise<void> {
+    const { waiting } = this;
+    while (waiting.length > 0) {
+      let count = 0;
+      for (let bytes = 0; count < waiting.length && bytes < WRITE_BYTES;) bytes += lengthOf(waiting[count++].parts);
+      const records = waiting.splice(0, count).map((record) => ({ ...record, number: ++this.lastNumber }));
+      try {
+        await this.log.appendAll(records);
+      } catch (error) {
+        for (const { done } of records) done.reject(error);
+        continue;
+      }
+      for (const { number, onSynced, done } of records) {
+        onSynced(number);
+        done.resolve();
+      }
+      if (this.log.files.length < 2) continue;
+      // After a failure the files stay, and the next write tries again.
+      this.tidying ??= this.tidy()
+        .catch(() => {})
+        .finally(() => (this.tidying = null));
+    }
+    this.writing = null;
   }
 
   /** Gives up the oldest files, as far as they have no live steps or those are worth moving. */
@@ -134,24 +168,14 @@ export class GroupLogs {
   /** Appends a record again if its step is live. */
   private move(record: LogRecord): Promise<void> | void {
     const { group, seq } = stepOf(record);
-    const find = () => {
-      const steps = this.live.get(group)!;
-      const step = steps[seq - steps[0].seq];
-      return step?.number === record.number ? step : undefined;
-    };
-    if (!this.live.has(group) || find() === undefined) return;
-    return this.inTurn(async () => {
-      const step = find();
-      if (step === undefined) return;
-      const number = ++this.lastNumber;
-      await this.log.append(number, [record.bytes]);
-      step.number = number;
-    });
+    const steps = this.live.get(group);
+    const step = steps?.[seq - steps[0].seq];
+    // If the step's life ends before it is written, a start ignores the copy.
+    if (step?.number === record.number) return this.write([record.bytes], (number) => (step.number = number));
   }
 
   async close(): Promise<void> {
-    await this.lastAppend;
-    await this.tidying;
+    while (this.writing !== null || this.tidying !== null) await (this.writing ?? this.tidying);
     await this.log.close();
   }
 }

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
 import { effort, SEED, test } from '../../sim/effort.ts';
 import { withLimits } from '../../sim/faults/limits.ts';
-import { type Calls, SimFiles, SimFolder } from '../../sim/world/log-files.ts';
+import { type Calls, SimFiles, SimFolder, SimPlainFile } from '../../sim/world/log-files.ts';
 import { planted } from '../../sim/world/planted.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { markName, recordFiles } from './format.ts';
@@ -128,6 +128,7 @@ async function crashes(seed: number): Promise<number> {
             () => (known.synced = Math.max(known.synced, number)),
             () => {},
           );
+        if (kind === 3) for (const file of files.listing.values()) if (log.last === known.synced) file.evict();
         if (kind === 2) void log.fit(4096, random.next() < 0.7).catch(() => {});
         if (kind !== 1) continue;
         const upTo = number - random.int(3);
@@ -210,6 +211,182 @@ for (const [harm, inflict] of Object.entries(HARMS))
       }
       assert.equal(outcomes.size, 2);
     }));
+
+/** Returns a log of the records 1 to 9, whose fsync has failed for all but the first three. */
+async function afterFailedSync() {
+  const [random, files] = [new SeededRandom(SEED), new SimFiles()];
+  const process = new Process(random);
+  const { log } = await open(files, random, process);
+  const failures: Error[] = [];
+  log.onSyncFailure = (error) => failures.push(error);
+  for (let number = 1; number <= 9; number++) {
+    await log.append(number, [Buffer.alloc(300, `<${number}>`)]);
+    if (number === 3) await log.sync();
+  }
+  const file = files.listing.get(log.files[0].name)!;
+  file.sync = () => assert.fail('EIO');
+  await assert.rejects(log.sync(), /EIO/);
+  assert.equal(failures.length, 1);
+  return { random, files, log, file, mend: () => Reflect.deleteProperty(file, 'sync') };
+}
+const NINE = [1, 2, 3, 4, 5, 6, 7, 8, 9];
+
+test('after a failed fsync, the log neither reads, syncs nor reuses that file, and loses no record', async () => {
+  const { random, files, log, file, mend } = await afterFailedSync();
+  file.evict();
+  file.read = () => assert.fail('the file is read');
+  file.truncate = () => assert.fail('EIO');
+  await log.sync();
+  await log.append(10, [Buffer.from('later')]);
+  await log.sync();
+  Reflect.deleteProperty(file, 'read');
+  const copied: number[] = [];
+  await log.read(({ number }) => void copied.push(number), assert.fail as never);
+  assert.deepEqual(copied, [...NINE, 10]);
+  mend();
+  files.powerCut(random);
+  const { order, holes } = await open(files.copy(), random);
+  assert.deepEqual([order, holes], [[...NINE, 10], []]);
+  await log.drop(10);
+  assert.ok(![...files.listing.values()].includes(file));
+});
+
+test('a start after a failed fsync stores the records that only the cache has', async () => {
+  const { random, files, mend } = await afterFailedSync();
+  mend();
+  assert.deepEqual((await open(files, random)).order, NINE);
+  files.powerCut(random);
+  const { order, holes } = await open(files, random);
+  assert.deepEqual([order, holes], [NINE, []]);
+});
+
+for (const isSynced of [false, true])
+  test(`an end that can't be read ${isSynced ? 'stops a start if it was synced' : 'is torn'}`, async () => {
+    const [random, files] = [new SeededRandom(SEED), new SimFiles()];
+    const { log } = await open(files, random);
+    await log.append(1, [Buffer.alloc(100)]);
+    await log.sync();
+    await log.append(2, [Buffer.alloc(10_000, 'x')]);
+    if (isSynced) await log.sync();
+    const file = files.listing.get(log.files[0].name)!;
+    const [read, { size }] = [file.read.bind(file), file];
+    file.read = (at, length) => (Math.min(at + length, file.size) > 4096 ? assert.fail('EIO') : read(at, length));
+    if (isSynced) {
+      await assert.rejects(open(files, random), /EIO/);
+      return assert.equal(file.size, size);
+    }
+    const { order, holes } = await open(files, random);
+    assert.deepEqual(
+      [order, holes.map(({ isDamage, isUnreadable }) => [isDamage, isUnreadable])],
+      [[1], [[false, true]]],
+    );
+    assert.deepEqual((await open(files, random)).holes, []);
+  });
+
+for (const what of ['mark', 'folder'])
+  test(`a failed fsync of the ${what} is reported, and every sync fails until that works again`, async () => {
+    const [random, files] = [new SeededRandom(SEED), new SimFiles()];
+    const { log } = await open(files, random);
+    const failed = Promise.withResolvers<Error>();
+    log.onSyncFailure = failed.resolve;
+    await log.append(1, [Buffer.alloc(100)]);
+    const target = what === 'mark' ? files.listing.get(markName('log'))! : files;
+    target.sync = () => assert.fail('EIO');
+    await log.append(2, [Buffer.alloc(40_000)]);
+    await log.drop(1).catch(() => {});
+    await failed.promise;
+    await assert.rejects(log.sync(), /EIO/);
+    Reflect.deleteProperty(target, 'sync');
+    await log.sync();
+    files.powerCut(random);
+    assert.equal((await open(files, random)).order.at(-1), 2);
+  });
+
+const ROTATIONS: Record<string, (files: SimFiles, name: string) => void> = {
+  deleted: (files, name) => files.listing.delete(name),
+  'replaced by an empty one': (files, name) => files.listing.set(name, new SimPlainFile()),
+  'replaced by a copy': (files, name) => files.listing.set(name, files.listing.get(name)!.copy()),
+  emptied: (files, name) => files.listing.get(name)!.truncate(0),
+};
+
+for (const [how, rotate] of Object.entries(ROTATIONS))
+  test(`a file that is ${how} is noticed, with or without later records`, () =>
+    withLimits(SMALL_FILES, async () => {
+      for (const [index, appends] of [0, -1].flatMap((index) => [0, 1, 20].map((appends) => [index, appends]))) {
+        const [random, files] = [new SeededRandom(SEED), new SimFiles()];
+        const { log } = await open(files, random);
+        const append = () => log.append(log.last + 1, [Buffer.alloc(100)]);
+        for (let i = 0; i < 30; i++) {
+          await append();
+          assert.equal((await Promise.all([log.findLostFile(), log.drop(i - 20)]))[0], null);
+        }
+        const { name } = log.files.at(index)!;
+        rotate(files, name);
+        for (let i = 0; i < appends; i++) await append();
+        assert.equal(await log.findLostFile(), name);
+        await log.leaveFiles();
+        await log.drop(log.last);
+        const again = await open(files, random);
+        assert.deepEqual([again.holes, again.log.last], [[], log.last]);
+      }
+    }));
+
+test('no append changes only a part of a page that the file had before', async () => {
+  const [random, files] = [new SeededRandom(SEED), new SimFiles()];
+  const { log } = await open(files, random);
+  const pagesOf = new Map<SimPlainFile, Set<number>>();
+  let reusedPages = 0;
+  await withLimits({ 'log-file-bytes': 64 * 1024 }, async () => {
+    for (let number = 1; number <= 600; number++) {
+      log.syncsEach = number > 400;
+      const bytes = Buffer.alloc(random.pick([10, 700, 4000, 20_000]));
+      if (random.next() < 0.5 || !log.appendNow(number, bytes, bytes.length)) await log.append(number, [bytes]);
+      if (number % 10 === 0) await log.drop(number);
+      for (const file of files.listing.values()) {
+        if (pagesOf.has(file) || file === files.listing.get(markName('log'))) continue;
+        const [cached, write] = [new Set<number>(), file.write.bind(file)];
+        pagesOf.set(file, cached);
+        file.write = (bytes, at) => {
+          if (at === 0) cached.clear();
+          const [end, page] = [at + bytes.length, Math.floor((at + bytes.length - 1) / 4096)];
+          if (end < file.size && at < page * 4096 + 1 && !cached.has(page)) {
+            assert.equal(end % 4096, 0);
+            reusedPages++;
+          }
+          cached.add(page);
+          write(bytes, at);
+        };
+      }
+    }
+  });
+  assert.ok(reusedPages > 100);
+});
+
+test('64 busy groups share each synced write', async () => {
+  const [random, files] = [new SeededRandom(SEED), new SimFiles()];
+  const process = new Process(random);
+  const logs = new GroupLogs(new SimFolder(() => files, process), random);
+  await logs.read();
+  await logs.append({ group: 'first', seq: 1, bytes: Buffer.alloc(1) }, 1);
+  const write = process.write.bind(process);
+  let syncs = 0;
+  process.write = async (isSynced, effect) => {
+    if (isSynced) syncs++;
+    await setImmediate();
+    return write(isSynced, effect);
+  };
+  const save = async (group: string) => {
+    for (let seq = 1; seq <= 5; seq++) {
+      for (let turns = random.int(20); turns > 0; turns--) await null;
+      await logs.append({ group, seq, bytes: Buffer.from(`${group} ${seq}`) }, 1);
+    }
+  };
+  await Promise.all(Array.from({ length: 64 }, (_, i) => save(`g${i}`)));
+  // A group that misses one write is in the next.
+  assert.ok(syncs <= 2 * 5, `320 steps took ${syncs} synced writes`);
+  files.powerCut(random);
+  assert.equal((await new GroupLogs(new SimFolder(() => files, process), random).read()).length, 1 + 320);
+});
 
 test('without the mark, a later record still proves damage', async () => {
   const [random, files] = [new SeededRandom(SEED), new SimFiles()];

@@ -6,6 +6,8 @@
  * - Neither a record nor the mark claims that a record is synced before it is. So a missing record is *damage* if
  *   anything makes that claim for it. Otherwise the log has a *torn end*, as a power cut leaves it.
  * - No sound record lies behind the end. A start cuts such records off, and a failed write ends its file.
+ * - After a failed fsync, nothing more counts as synced until the unsynced records have gone from memory into a new
+ *   file. The system reports lost bytes only once, so another fsync of the old file would prove nothing.
  * - A file is removed or used again only after a synced mark has declared its records obsolete.
  */
 import { assert } from '../../base/assert.ts';
@@ -17,47 +19,38 @@ import type { Random } from '../../ports/clock.ts';
 import type { LogFolder, PlainFile } from '../../ports/log-folder.ts';
 import { FileSupply } from './file-supply.ts';
 import {
-  type FileName,
+  COPIED_BYTES,
+  type EachRecord,
+  encodeRecords,
   HEADER_BYTES,
-  type LogRecord,
+  lengthOf,
   MARK_BYTES,
   markName,
+  type NewRecord,
   putHeader,
   putMark,
   readMark,
   readRecords,
   recordFiles,
 } from './format.ts';
+import { Recovery } from './recovery.ts';
+import { FIRST_FILE_BYTES, Segment } from './segment.ts';
+import { UnsyncedRecords } from './unsynced-records.ts';
 
-/** The first file takes `FIRST_FILE_BYTES`, and each next one `GROWTH` times as many, up to `FILE_BYTES`. */
-const FIRST_FILE_BYTES = 64 * 1024;
+/** Each file takes `GROWTH` times as many bytes as the one before, up to `FILE_BYTES`. */
 const GROWTH = 4;
 const FILE_BYTES = tunable('log-file-bytes', 8 * 1024 * 1024, 256);
 /** Files are not filled in advance for records above this size, because that would take longer than it saves. */
 const SHORT_RECORD_BYTES = 64 * 1024;
 /** `appendNow` writes at most this many bytes, which takes well under a millisecond. */
 const MAX_NOW_BYTES = tunable('log-direct-bytes', 1024 * 1024, 64);
-/** A record up to this size is copied behind its header, so that it needs one checksum and one write. */
-const COPIED_BYTES = 16 * 1024;
-const REWRITE_BYTES = 1024 * 1024;
 const NO_PARTS: readonly Buffer[] = [];
-
-interface Segment extends FileName {
-  /** Null once the file is synced and gets no more records. */
-  file: PlainFile | null;
-  /** The offset from which the next file should take over, the end of the records, and the end of the synced ones. */
-  readonly capacity: number;
-  end: number;
-  syncedEnd: number;
-  /** The number of its last record, or 0. */
-  last: number;
-  /** True after a failed sync, when the system may have dropped the bytes that it could not write. */
-  isDoubted: boolean;
-}
 
 /** A place at which the log ends although it has had more records. */
 export interface Hole {
   readonly isDamage: boolean;
+  /** True if the disk can't read a part of what lies behind the last record. */
+  readonly isUnreadable: boolean;
   /** The last record before the hole, and the number of sound records behind it. */
   readonly last: number;
   readonly recordsBehind: number;
@@ -65,18 +58,21 @@ export interface Hole {
   readonly files: readonly string[];
 }
 
-export type EachRecord = (record: LogRecord) => Promise<void> | void;
-
 export class RecordLog {
   /** True if each append is synced before it resolves. */
   syncsEach = false;
   /** The numbers of the last record, and of the last one that is obsolete. */
   last = 0;
   dropped = 0;
+  /** Is called with the error of each failed fsync. The next call of `sync` tries to repair the log. */
+  onSyncFailure = (_error: Error) => {};
   private synced = 0;
+  private readonly unsynced = new UnsyncedRecords();
+  /** True from a failed fsync until `repair` has succeeded. */
+  private isDoubted = false;
   /** The files in use, oldest first. */
   private segments: Segment[] = [];
-  /** The file that gets the next record. It is null before the first record, and after a failed write. */
+  /** The file that gets the next record. It is null before the first record, after a failed write, and in a repair. */
   private current: Segment | null = null;
   /** The file that will follow it, and the work that makes it. */
   private next: Segment | null = null;
@@ -86,7 +82,8 @@ export class RecordLog {
   private maxFileBytes = Number.POSITIVE_INFINITY;
   private mark: PlainFile | null = null;
   private isRecovered = false;
-  private isWriting = false;
+  /** The running write of records, or null. */
+  private writing: Promise<void> | null = null;
   /** The last of the syncs, drops and closes of files. They run one after another, and beside the appends. */
   private lastTurn: Promise<unknown> = Promise.resolve();
   private readonly scratch = workBuffer(HEADER_BYTES + COPIED_BYTES);
@@ -98,7 +95,7 @@ export class RecordLog {
   constructor(folder: LogFolder, name: string, random: Random) {
     this.folder = folder;
     this.name = name;
-    this.supply = new FileSupply(folder, name, random);
+    this.supply = new FileSupply(folder, name, random, this.doubt);
   }
 
   /** The files in use, oldest first, each with the number of its last record and with its bytes of records. */
@@ -115,15 +112,20 @@ export class RecordLog {
    */
   async read(each: EachRecord, onHole: (hole: Hole) => Promise<void>): Promise<number> {
     if (!this.isRecovered) return this.recover(each, onHole).then(() => this.last);
+    if (this.isDoubted) await this.sync();
     const { last } = this;
     let seen = this.dropped;
-    for (const segment of [...this.segments])
+    // A repair may move the last records into a new file meanwhile.
+    for (let serial = 0; seen < last;) {
+      const segment = this.segments.find((one) => one.serial > serial);
+      if (segment === undefined) break;
+      serial = segment.serial;
       await this.readFile(segment, (record) => {
-        if (record.number <= seen || record.number > last) return;
-        if (record.previous > seen) throw new Error(`${segment.name} is damaged behind record ${seen}`);
+        if (record.number <= seen || record.number > last || record.previous > seen) return;
         seen = record.number;
         return each(record);
       });
+    }
     if (seen < last) throw new Error(`the files of ${this.name} are damaged behind record ${seen}`);
     return last;
   }
@@ -133,9 +135,12 @@ export class RecordLog {
     return this.readFile(this.segments[0], each);
   }
 
-  private async readFile({ name, tag }: FileName, each: EachRecord): Promise<void> {
-    const file = await this.folder.open(name);
-    await readRecords(file, tag, each).finally(() => file.close());
+  /** Reads nothing behind the end of the records, where a failed write or fsync may have left anything. */
+  private async readFile(segment: Segment, each: EachRecord): Promise<void> {
+    const file = await this.folder.open(segment.name);
+    const size = async () => (segment.isGivenUp && this.isDoubted ? segment.syncedEnd : segment.end);
+    const read = (at: number, length: number) => file.read(at, length);
+    await readRecords({ size, read }, segment.tag, each).finally(() => file.close());
   }
 
   private async recover(each: EachRecord, onHole: (hole: Hole) => Promise<void>): Promise<void> {
@@ -150,46 +155,29 @@ export class RecordLog {
     const mark = this.mark && (await readMark(this.mark));
     // The mark is synced before the first file is made, so no crash leaves it empty.
     const isEmptied = mark === null && names.includes(markName(this.name)) && (await this.mark?.size()) === 0;
-    this.last = this.dropped = mark?.dropped ?? 0;
     this.supply.lastSerial = Math.max(found.at(-1)?.serial ?? 0, mark?.firstFile ?? 0);
     const obsolete = found.filter(({ serial }, i) => serial < (mark?.firstFile ?? 0) && i < found.length - 1);
-    const segments: Segment[] = [];
-    let claimed = mark?.synced ?? 0;
-    let [isFirst, recordsBehind] = [true, 0];
-    for (const name of found.slice(obsolete.length)) {
-      const file = await this.folder.open(name.name);
-      try {
-        await file.sync();
-        const segment = this.segmentOf(name, null, Math.max(FIRST_FILE_BYTES, await file.size()));
-        segments.push(segment);
-        await readRecords(file, name.tag, (record) => {
-          claimed = Math.max(claimed, record.synced);
-          // Without a mark, nothing says where the log should begin.
-          if (mark === null && isFirst && record.at === 0) this.last = this.dropped = record.previous;
-          isFirst = false;
-          if (recordsBehind > 0 || record.previous > this.last) return void recordsBehind++;
-          segment.end = segment.syncedEnd = record.end;
-          segment.last = Math.max(segment.last, record.number);
-          // A write that has failed may have been stored all the same, and is then there twice.
-          if (record.number <= this.last && !(breaks.readsReusedFiles && record.number <= this.dropped)) return;
-          this.last = record.number;
-          return each(record);
-        });
-      } finally {
-        await file.close();
-      }
-    }
-    const isDamage = claimed > this.last || (isEmptied && isFirst);
-    this.synced = this.last;
-    this.segments = segments;
-    if (isDamage || recordsBehind > 0) {
+    const recovery = new Recovery(this.folder, mark);
+    for (const name of found.slice(obsolete.length)) await recovery.readFile(name, each);
+    const { segments, last, recordsBehind, readError } = recovery;
+    const isDamage = recovery.lacksSynced || (isEmptied && recovery.isEmpty);
+    // Synced records are not cut off for an error that may pass.
+    if (readError !== null && (isDamage || mark === null)) throw readError;
+    [this.last, this.synced, this.dropped, this.segments] = [last, last, recovery.dropped, segments];
+    if (isDamage || recordsBehind > 0 || readError !== null) {
       const cut = segments.slice(
         Math.max(
           0,
           segments.findLastIndex(({ end }) => end > 0),
         ),
       );
-      await onHole({ isDamage, last: this.last, recordsBehind, files: cut.map(({ name }) => name) });
+      await onHole({
+        isDamage,
+        isUnreadable: readError !== null,
+        last,
+        recordsBehind,
+        files: cut.map(({ name }) => name),
+      });
       await this.cutOff(cut);
     }
     this.current = this.segments.at(-1) ?? null;
@@ -217,42 +205,44 @@ export class RecordLog {
     await this.saveMark();
   }
 
-  private segmentOf(name: FileName, file: PlainFile | null, capacity: number): Segment {
-    return { ...name, file, capacity, end: 0, syncedEnd: 0, last: 0, isDoubted: false };
-  }
-
   // ------------------------------------------------------------------ appending
 
   /** Appends a record of these parts. Calls must not overlap, and the parts must not change until the call settles. */
-  async append(number: number, parts: readonly Buffer[]): Promise<void> {
-    const isSynced = this.syncsEach;
-    if (isSynced && this.synced < this.last) await this.sync();
+  append(number: number, parts: readonly Buffer[]): Promise<void> {
+    return this.appendAll([{ number, parts }]);
+  }
+
+  /** Appends records with one write, under the rules of `append`. */
+  async appendAll(records: readonly NewRecord[]): Promise<void> {
+    const length = sumOf(records, ({ parts }) => HEADER_BYTES + lengthOf(parts));
+    const isSynced = this.syncsEach || !this.unsynced.hasRoomFor(length);
+    if (isSynced && (this.synced < this.last || this.isDoubted)) await this.sync();
     while (this.current === null) {
       await this.lastTurn;
-      await this.prepare(false);
+      if (this.isDoubted) await this.sync();
+      else if (this.current === null) await this.prepare(false);
       this.switchIfDue();
     }
-    const segment = this.beginWrite(number);
-    const length = sumOf(parts, (part) => part.length);
-    const isCopied = length <= COPIED_BYTES;
-    let end = HEADER_BYTES;
-    if (isCopied) for (const part of parts) end = copyBytes(this.scratch, end, part, 0, part.length);
-    const rest = isCopied ? NO_PARTS : parts;
-    putHeader(this.scratch, end, rest, segment.tag, { number, previous: this.last, synced: this.synced });
-    this.isWriting = true;
+    const segment = this.beginWrite(records[0].number);
+    const all = encodeRecords(records, segment.tag, { previous: this.last, synced: this.synced });
+    const padding = segment.paddingFor(length);
+    if (padding !== null) all.push(padding);
+    const syncs = isSynced && !breaks.repliesBeforeSync;
     try {
-      const all = [this.scratch.subarray(0, end)].concat(rest);
-      await segment.file!.write(all, segment.end, isSynced && !breaks.repliesBeforeSync);
+      await (this.writing = segment.file!.write(all, segment.end, syncs));
     } catch (error) {
       this.abandon(segment);
       throw error;
     } finally {
-      this.isWriting = false;
+      this.writing = null;
     }
-    this.endWrite(segment, number, length);
-    if (!isSynced || breaks.repliesBeforeSync) return;
-    segment.syncedEnd = segment.end;
-    this.noteSynced(number);
+    this.endWrite(segment, records.at(-1)!.number, length);
+    if (syncs) {
+      segment.syncedEnd = segment.end;
+      this.noteSynced(this.last);
+    } else
+      for (const { number, parts } of records)
+        this.unsynced.add(number, parts.length === 1 ? parts[0] : Buffer.concat(parts), lengthOf(parts));
   }
 
   /**
@@ -260,35 +250,36 @@ export class RecordLog {
    * must then use `append` with the same record.
    */
   appendNow(number: number, bytes: Buffer, length: number): boolean {
-    if (this.syncsEach || this.current === null || MAX_NOW_BYTES.isExceededBy(length) || !this.folder.isQuick)
-      return false;
+    if (this.syncsEach || this.current === null || MAX_NOW_BYTES.isExceededBy(length)) return false;
+    if (!this.folder.isQuick || !this.unsynced.hasRoomFor(length)) return false;
     const segment = this.beginWrite(number);
     const isCopied = length <= COPIED_BYTES;
     const end = isCopied ? copyBytes(this.scratch, HEADER_BYTES, bytes, 0, length) : HEADER_BYTES;
     const rest = isCopied ? NO_PARTS : [bytes.subarray(0, length)];
     putHeader(this.scratch, end, rest, segment.tag, { number, previous: this.last, synced: this.synced });
+    const padding = segment.paddingFor(HEADER_BYTES + length);
     try {
-      segment.file!.writeNow(this.scratch, end, segment.end);
-      if (!isCopied) segment.file!.writeNow(bytes, length, segment.end + end);
+      segment.file!.writeNow(this.scratch, end, padding === null ? rest : rest.concat([padding]), segment.end);
     } catch {
       this.abandon(segment);
       return false;
     }
-    this.endWrite(segment, number, length);
+    this.endWrite(segment, number, HEADER_BYTES + length);
+    this.unsynced.add(number, bytes, length);
     return true;
   }
 
   private beginWrite(number: number): Segment {
-    assert(this.isRecovered && !this.isWriting, 'a log is read first, and then gets one record at a time');
+    assert(this.isRecovered && this.writing === null, 'a log is read first, and then gets one write at a time');
     assert(number > this.last, 'the numbers of records rise');
     this.switchIfDue();
     return this.current!;
   }
 
   private endWrite(segment: Segment, number: number, length: number): void {
-    segment.end += HEADER_BYTES + length;
+    segment.end += length;
     this.last = segment.last = number;
-    if (this.next !== null || this.preparing !== null || segment.end < this.retryAt) return;
+    if (this.next !== null || this.preparing !== null || segment.end < this.retryAt || this.isDoubted) return;
     const half = this.capacityOf(segment) / 2;
     // No append waits for the next file. If that is late, the current one grows.
     if (segment.end >= half)
@@ -298,6 +289,7 @@ export class RecordLog {
   /** Gives a file no more records after a failed write, and returns the room that this write has taken. */
   private abandon(segment: Segment): void {
     this.current = null;
+    segment.isGivenUp = true;
     this.inTurn(async () => {
       await segment.file?.truncate(segment.end).catch(() => {});
       await this.closeFinished();
@@ -329,15 +321,16 @@ export class RecordLog {
       const capacity = this.capacityOf({ capacity: GROWTH * (this.current?.capacity ?? 0) || FIRST_FILE_BYTES });
       // A mark whose files were deleted must not apply to the new ones.
       if (this.segments.length === 0) await this.saveMark();
-      const { file, ...name } = await this.supply.take(isFilled ? capacity : 0);
-      this.next = this.segmentOf(name, file, capacity);
+      const { file, size, ...name } = await this.supply.take(isFilled ? capacity : 0);
+      this.next = new Segment(name, file, size, capacity);
     };
     return (this.preparing ??= make().finally(() => (this.preparing = null)));
   }
 
   private switchIfDue(): void {
     const { current, next } = this;
-    if (next === null || this.isWriting || (current !== null && !this.isFull(current))) return;
+    if (this.writing !== null || this.isDoubted) return;
+    if (next === null || (current !== null && !this.isFull(current))) return;
     this.segments.push(next);
     [this.current, this.next, this.retryAt] = [next, null, 0];
     void this.inTurn(() => this.closeFinished());
@@ -345,7 +338,7 @@ export class RecordLog {
 
   private async closeFinished(): Promise<void> {
     for (const segment of this.segments)
-      if (segment !== this.current && segment.syncedEnd === segment.end) await closeSegment(segment);
+      if (segment !== this.current && segment.syncedEnd === segment.end) await segment.close();
   }
 
   // ------------------------------------------------------------------ syncing and dropping
@@ -356,20 +349,69 @@ export class RecordLog {
     return done;
   }
 
-  /** Makes all records so far survive a power cut. Appends go on meanwhile. */
+  /** Makes all records so far survive a power cut. Appends go on meanwhile, unless the log needs a repair. */
   async sync(): Promise<void> {
-    if (!this.isRecovered || this.synced === this.last) return;
+    if (!this.isRecovered || (this.synced === this.last && !this.isDoubted)) return;
     await this.inTurn(async () => {
+      if (this.isDoubted && this.isRecovered) return this.repair();
       const { last } = this;
-      for (const segment of [...this.segments]) await syncSegment(segment);
+      for (const segment of [...this.segments]) {
+        const { file, end } = segment;
+        if (segment.syncedEnd === end) continue;
+        await file!.sync().catch((error) => {
+          segment.isGivenUp = true;
+          this.doubt(error);
+        });
+        segment.syncedEnd = Math.max(segment.syncedEnd, end);
+      }
       this.noteSynced(last);
       await this.closeFinished();
     });
   }
 
+  /** Takes note of a failed fsync of any of the log's files, or of their folder, and throws its error. */
+  private readonly doubt = (error: Error): never => {
+    this.isDoubted = true;
+    this.onSyncFailure(error);
+    throw error;
+  };
+
+  /** Writes the unsynced records from memory into a new file, and then cuts them off the files that had them. */
+  private async repair(): Promise<void> {
+    this.current = null;
+    while (this.writing !== null) await this.writing.catch(() => {});
+    await this.saveMark();
+    while (this.next === null) await this.prepare(false);
+    const segment = this.next;
+    this.next = null;
+    try {
+      for (const records of this.unsynced.behind(this.synced)) {
+        const all = encodeRecords(records, segment.tag, { previous: segment.last || this.synced, synced: this.synced });
+        await segment.file!.write(all, segment.end, false);
+        [segment.end, segment.last] = [segment.end + lengthOf(all), records.at(-1)!.number];
+      }
+      await segment.file!.sync();
+    } catch (error) {
+      await segment.close();
+      await this.folder.remove(segment.name).catch(() => {});
+      throw error;
+    }
+    segment.syncedEnd = segment.end;
+    for (const old of this.segments) {
+      if (old.syncedEnd === old.end) continue;
+      [old.end, old.isGivenUp] = [old.syncedEnd, true];
+      await old.file!.truncate(old.end).catch(() => {});
+    }
+    this.segments.push(segment);
+    [this.current, this.retryAt, this.isDoubted] = [segment, 0, false];
+    this.noteSynced(this.last);
+    await this.closeFinished();
+  }
+
   /** Moves the mark. Nobody waits for that, because the old mark is still true. */
   private noteSynced(number: number): void {
     this.synced = Math.max(this.synced, number);
+    this.unsynced.release(this.synced);
     this.mark?.writeSoon(this.encodeMark());
   }
 
@@ -385,7 +427,8 @@ export class RecordLog {
     await this.mark.write([this.encodeMark()], 0, false);
     // That write may have replaced a later one.
     if (this.synced > synced) this.noteSynced(synced);
-    await this.mark.sync();
+    // Each save writes the whole mark, so an earlier failure of its fsync leaves nothing behind.
+    await this.mark.sync().catch(this.doubt);
   }
 
   /** Declares the records up to this number obsolete, for good, and gives up the files that have no others. */
@@ -399,14 +442,16 @@ export class RecordLog {
       this.switchIfDue();
       const count = this.segments.findIndex((one, i, all) => one.last > this.dropped || i === all.length - 1);
       const obsolete = this.segments.splice(0, count);
-      for (const segment of obsolete) await closeSegment(segment);
+      for (const segment of obsolete) await segment.close();
       await this.saveMark().catch((error) => {
         this.segments = obsolete.concat(this.segments);
         throw error;
       });
       await this.supply.giveBack(
         obsolete.map(({ name }) => name),
-        obsolete.every(({ end }) => end <= 2 * this.capacityOf({ capacity: FILE_BYTES.value })),
+        obsolete.every(
+          ({ end, isGivenUp }) => !isGivenUp && end <= 2 * this.capacityOf({ capacity: FILE_BYTES.value }),
+        ),
       );
     });
   }
@@ -432,8 +477,48 @@ export class RecordLog {
     const { next } = this;
     this.next = null;
     if (next === null) return;
-    await closeSegment(next);
+    await next.close();
     await this.folder.remove(next.name).catch(() => {});
+  }
+
+  // ------------------------------------------------------------------ files that are taken away
+
+  /**
+   * Resolves with the name of a file that another program has deleted, moved, replaced or emptied, or with null. Writes
+   * to such a file still succeed, but no start would find them.
+   */
+  async findLostFile(): Promise<string | null> {
+    const { folder, mark } = this;
+    const inUse = () => this.segments.concat(this.next ?? []).filter(({ isLost }) => !isLost);
+    const segments = inUse();
+    // An error says nothing about the file.
+    const [hasMark, areInPlace] = await Promise.all([
+      mark === null ||
+        folder.inspect(markName(this.name), 0, 0).then(
+          (found) => found?.id === mark.id,
+          () => true,
+        ),
+      Promise.all(segments.map((segment) => segment.isInPlace(folder).catch(() => true))),
+    ]);
+    if (!hasMark && mark === this.mark) return markName(this.name);
+    // The log itself may have removed a file meanwhile.
+    const stillInUse = new Set(inUse());
+    return segments.find((segment, i) => !areInPlace[i] && stillInUse.has(segment))?.name ?? null;
+  }
+
+  /** Goes on in a new file and with a new mark, so that a start finds a whole log once the old files are dropped. */
+  async leaveFiles(): Promise<void> {
+    await this.inTurn(async () => {
+      if (!this.isRecovered) return;
+      const { mark } = this;
+      [this.isDoubted, this.mark] = [true, null];
+      for (const segment of this.segments) segment.isLost = segment.isGivenUp = true;
+      await mark?.close();
+      await this.preparing?.catch(() => {});
+      await this.removeNext();
+      await this.supply.giveBack([], false);
+    });
+    await this.sync();
   }
 
   /** Closes the files, and syncs nothing. No append may be running. */
@@ -441,32 +526,11 @@ export class RecordLog {
     await this.preparing?.catch(() => {});
     await this.inTurn(async () => {
       const { mark } = this;
-      [this.isRecovered, this.current, this.mark] = [false, null, null];
-      for (const segment of this.segments.splice(0)) await closeSegment(segment);
+      [this.isRecovered, this.isDoubted, this.current, this.mark] = [false, false, null, null];
+      this.unsynced.release(this.last);
+      for (const segment of this.segments.splice(0)) await segment.close();
       await mark?.close();
       await this.removeNext();
     });
   }
-}
-
-async function closeSegment(segment: Segment): Promise<void> {
-  const { file } = segment;
-  segment.file = null;
-  await file?.close().catch(() => {});
-}
-
-async function syncSegment(segment: Segment): Promise<void> {
-  const { file, end } = segment;
-  if (segment.syncedEnd === end) return;
-  try {
-    // After a failed fsync, the next one would succeed without the bytes that were dropped.
-    for (let at = segment.syncedEnd; segment.isDoubted && at < end; at += REWRITE_BYTES)
-      await file!.write([await file!.read(at, Math.min(REWRITE_BYTES, end - at))], at, false);
-    await file!.sync();
-  } catch (error) {
-    segment.isDoubted = true;
-    throw error;
-  }
-  segment.isDoubted = false;
-  segment.syncedEnd = Math.max(segment.syncedEnd, end);
 }
