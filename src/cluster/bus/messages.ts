@@ -134,6 +134,8 @@ export const OP_SYNC = 5;
 export const OP_BASE = 6;
 /** A change to libraries, which the replica applies if it has accepted the command's writes. */
 export const OP_ATTACHMENT = 7;
+/** A marker at the end of a frame whose writes all free memory, so that a full disk takes them. 0.11.0 can't read it. */
+export const OP_REMOVALS = 0;
 /** Flags a conditional write, whose reply depends on the old value. A replica that has newer state refuses it. */
 export const OP_CONDITIONAL = 0x20;
 /** Flags a comparison that only inspects the key, and must not count as an access to the key. */
@@ -165,6 +167,8 @@ export const ACK_STORED = 0;
 export const ACK_REFUSED = 1;
 /** The status of an ACK whose frames are applied but not yet on disk. A second ACK follows when they are. */
 export const ACK_TAKEN = 2;
+/** Flags the status of an ACK that lists frames of which the replica has applied no write. 0.11.0 can't read it. */
+export const ACK_SKIPS = 0x80;
 
 /** Reports in an ACK that the replica's state of a key differed from the coordinator's. That state follows. */
 export const DIVERGED_STATE = 1;

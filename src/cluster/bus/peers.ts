@@ -114,6 +114,8 @@ export class Peer {
    * refuses writes. It is 0 while the peer accepts writes.
    */
   refusesUntil = 0;
+  /** True if the peer has said that its disk is full or fails. A peer that is only far behind refuses writes too. */
+  isFull = false;
   /**
    * True if the peer has just signalled that it is busy (`busy-signals`), or if this node is behind with reading the
    * peer's messages.
@@ -185,6 +187,8 @@ export interface PeersListener {
 }
 
 export class Peers {
+  /** True while this node's disk takes no new data. The response to each heartbeat then has one more byte. */
+  isSelfFull = false;
   readonly self: string;
   readonly detector = new FailureDetector();
   readonly byId = new Map<string, Peer>();
@@ -292,6 +296,12 @@ export class Peers {
       { peer: peer.id.slice(0, 8) },
       "a peer's disk refuses writes or is far behind, so other nodes coordinate writes in its place. Check that peer's log and disk",
     );
+  }
+
+  /** Records that the peer takes no new data, because its disk is full or fails. */
+  onFull(peer: Peer): void {
+    peer.isFull = true;
+    this.onWritesRefused(peer);
   }
 
   private ping(peer: Peer, now: number): boolean {
@@ -478,6 +488,7 @@ export class Peers {
       if (peer.link?.isResting === false && now - peer.lastPing > CLOCK_MS) this.ping(peer, now);
       if (peer.refusesUntil === 0 || now < peer.refusesUntil) continue;
       peer.refusesUntil = 0;
+      peer.isFull = false;
       this.epoch++;
     }
     this.listener?.onSweep(now);
@@ -489,6 +500,7 @@ export class Peers {
     this.w.reset();
     this.w.f64(r.f64());
     this.w.f64(this.deps.clock.monotonic());
+    if (this.isSelfFull) this.w.u8(1);
     link.send(PONG, this.w.buf, 0, this.w.pos);
   }
 
@@ -500,6 +512,8 @@ export class Peers {
     if (peer === undefined || peer.link !== link) return;
     const sent = r.f64();
     const theirs = r.f64();
+    if (r.done) peer.isFull = false;
+    else this.onFull(peer);
     const first = peer.clock < 0;
     if (first || theirs > peer.clockAt(now)) {
       peer.clock = theirs;

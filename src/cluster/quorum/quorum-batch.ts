@@ -39,6 +39,8 @@ export interface ReplicaSet {
    * coordinators may still reach it.
    */
   readonly conditional: boolean;
+  /** True if the set is for reads. A replica whose disk is full still compares those. */
+  readonly isForReads: boolean;
   /** The minimum number of copies. With fewer, the operation fails. */
   readonly min: number;
   /** The ids of replicas that are not sent the write, or that this node replaces. This node stores hints for them. */
@@ -58,6 +60,7 @@ export function emptyReplicaSet(): ReplicaSet {
     absentOwners: [],
     ownCopies: 1,
     conditional: false,
+    isForReads: false,
     min: 1,
     quorumBatch: 0,
   };
@@ -73,6 +76,10 @@ export class QuorumBatch {
   readonly replicaSets: ReplicaSet[] = [];
   /** The total size of the batch's write records, in bytes. */
   bytes = 0;
+  /** True if the batch has a write that a full disk must refuse, and false if it has only others. Null without writes. */
+  addsData: boolean | null = null;
+  /** The peers that have applied none of the batch's writes, because their disks are full or fail. */
+  skippedBy: Peer[] | null = null;
   /** The number of operations so far. An operation's number is its index in `table`. */
   opCount = 0;
   /** True once it is final which of the batch's writes are committed and which are undone. */

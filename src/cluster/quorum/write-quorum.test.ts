@@ -40,6 +40,7 @@ function replicaSetOf(peers: Peer[], need: number, quota: Partial<Quota> = {}): 
     quotas,
     durable: [],
     ownCopies: 1,
+    isForReads: false,
     conditional: false,
     min: 1,
     absentOwners: [],

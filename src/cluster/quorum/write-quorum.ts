@@ -28,7 +28,7 @@ export function quorumVerdict(batch: QuorumBatch, op: number, replicaSets: reado
       for (let i = 0; i < peers.length; i++) {
         const peer = peers[i];
         const index = batch.peers.indexOf(peer);
-        if (index < 0 || peer.failedUpTo >= batch.seqs[index]) continue;
+        if (index < 0 || peer.failedUpTo >= batch.seqs[index] || hasSkipped(batch, peer)) continue;
         const owner = fallbackFor[i];
         if (replicaSet.conditional && owner !== null && hasAcked(batch, owner)) continue;
         if (hasRefused(batch, op, peer)) continue;
@@ -55,7 +55,8 @@ export function untakenTest(
   op: number,
   replicaSets: readonly ReplicaSet[],
 ): (db: number, key: string) => boolean {
-  const asked = new Set(replicaSets.flatMap(({ targets }) => targets.filter((peer) => batch.peers.includes(peer))));
+  const mayHaveIt = (peer: Peer) => batch.peers.includes(peer) && !hasSkipped(batch, peer);
+  const asked = new Set(replicaSets.flatMap(({ targets }) => targets.filter(mayHaveIt)));
   // A transaction may have written thousands of keys, so the refusals are indexed once.
   const refused = new Map([...asked].map((peer) => [peer, new Set<string>()]));
   for (const { peer, db, key } of batch.refusalsByOp?.get(op) ?? []) refused.get(peer)?.add(`${db}:${key}`);
@@ -127,7 +128,7 @@ function contributionOf(
   const index = batch.peers.indexOf(peer);
   if (index < 0) return 'none';
   const seq = batch.seqs[index];
-  if (peer.failedUpTo >= seq) return 'none';
+  if (peer.failedUpTo >= seq || (hasSkipped(batch, peer) && !replicaSet.isForReads)) return 'none';
   // For a conditional write, a fallback counts only once its home replica has failed.
   if (replicaSet.conditional && owner !== null && !hasFailed(batch, owner)) {
     return hasAcked(batch, owner) ? 'none' : 'pending';
@@ -160,13 +161,18 @@ export function dependsOnDisk(batch: QuorumBatch, peer: Peer): boolean {
 /** Returns true if no acknowledgement of the batch is expected from the peer, including when it was sent nothing. */
 function hasFailed(batch: QuorumBatch, peer: Peer): boolean {
   const index = batch.peers.indexOf(peer);
-  if (index < 0 || peer.link === null || peer.failedUpTo >= batch.seqs[index]) return true;
+  if (index < 0 || peer.link === null || peer.failedUpTo >= batch.seqs[index] || hasSkipped(batch, peer)) return true;
   return peer.isSilent && peer.ackedUpTo < batch.seqs[index];
 }
 
 function hasAcked(batch: QuorumBatch, peer: Peer): boolean {
   const index = batch.peers.indexOf(peer);
-  return index >= 0 && peer.failedUpTo < batch.seqs[index] && peer.ackedUpTo >= batch.seqs[index];
+  if (index < 0 || hasSkipped(batch, peer)) return false;
+  return peer.failedUpTo < batch.seqs[index] && peer.ackedUpTo >= batch.seqs[index];
+}
+
+function hasSkipped({ skippedBy }: QuorumBatch, peer: Peer): boolean {
+  return skippedBy?.includes(peer) ?? false;
 }
 
 function hasRefused(batch: QuorumBatch, op: number, peer: Peer): boolean {

@@ -12,13 +12,14 @@
  *
  * An ACK has a u53 sequence number, a u8 status, and a varint count of the operations that differed or were refused.
  * Each of these has its u53 quorum batch, varint number, u8 result, u8 db and string key, and then the state or context
- * that its result announces (`bus/messages`).
+ * that its result announces (`bus/messages`). With the flag `ACK_SKIPS`, a list stands between the status and that count:
+ * a varint count, and the u53 sequence number of each frame whose writes the disk could not take.
  */
 import { assert } from '../../base/assert.ts';
 import { ByteWriter } from '../../base/bytes.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Store } from '../../store/store.ts';
-import { ACK, ACK_REFUSED, ACK_STORED, ACK_TAKEN } from '../bus/messages.ts';
+import { ACK, ACK_REFUSED, ACK_SKIPS, ACK_STORED, ACK_TAKEN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 
 /** The offset of the status byte in an ACK, after the sequence number. */
@@ -31,6 +32,8 @@ export class PendingAck {
   seq = 0;
   /** True if a frame since the last ACK was not applied because the disk has failed or is too far behind. */
   refused = false;
+  /** The sequence numbers of the frames since the last ACK of which no write was applied (`full-replica.ts`). */
+  readonly skipped: number[] = [];
   /** The number of differences and refusals to report. `w` holds the encoded reports. */
   reportCount = 0;
   w = new ByteWriter(256);
@@ -53,7 +56,7 @@ export class PendingAck {
 
   /** True if the coordinator needs the next ACK at once. */
   get isUrgent(): boolean {
-    return this.isAwaited || this.needsSync || this.refused || this.reportCount > 0;
+    return this.isAwaited || this.needsSync || this.refused || this.reportCount > 0 || this.skipped.length > 0;
   }
 }
 
@@ -123,7 +126,12 @@ export class AckSender {
     const { ackWriter } = this;
     ackWriter.reset();
     ackWriter.u53(pending.seq);
-    ackWriter.u8(pending.refused ? ACK_REFUSED : status);
+    const { skipped } = pending;
+    ackWriter.u8((pending.refused ? ACK_REFUSED : status) | (skipped.length > 0 ? ACK_SKIPS : 0));
+    if (skipped.length > 0) {
+      ackWriter.varint(skipped.length);
+      for (const seq of skipped.splice(0)) ackWriter.u53(seq);
+    }
     ackWriter.varint(pending.reportCount);
     if (pending.reportCount > 0) ackWriter.bytes(pending.w.buf.subarray(0, pending.w.pos));
     pending.w.reset();
@@ -166,13 +174,22 @@ export class AckSender {
   onJournalCommitted(upTo: number): void {
     while (this.acksAwaitingJournal.length > 0 && this.acksAwaitingJournal[0].batch <= upTo) {
       const { pending, seq } = this.acksAwaitingJournal.shift()!;
-      if (pending.isClosed) continue;
-      const { ackWriter } = this;
-      ackWriter.reset();
-      ackWriter.u53(seq);
-      ackWriter.u8(ACK_STORED);
-      ackWriter.varint(0);
-      pending.peer.link?.send(ACK, ackWriter.buf, 0, ackWriter.pos);
+      this.sendStatus(pending, seq, ACK_STORED);
     }
+  }
+
+  /** Refuses the frames that were waiting for the journal, because all replies of their coordinator wait behind them. */
+  onJournalFailure(): void {
+    for (const { pending, seq } of this.acksAwaitingJournal.splice(0)) this.sendStatus(pending, seq, ACK_REFUSED);
+  }
+
+  private sendStatus(pending: PendingAck, seq: number, status: number): void {
+    if (pending.isClosed) return;
+    const { ackWriter } = this;
+    ackWriter.reset();
+    ackWriter.u53(seq);
+    ackWriter.u8(status);
+    ackWriter.varint(0);
+    pending.peer.link?.send(ACK, ackWriter.buf, 0, ackWriter.pos);
   }
 }

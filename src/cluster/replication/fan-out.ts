@@ -42,6 +42,8 @@ export interface WriteOptions {
   readonly routes: Routes;
   /** True if a replica with newer state must refuse the records. */
   readonly conditional: boolean;
+  /** True if a replica whose disk is full must refuse the records. */
+  readonly addsData: boolean;
   /** What every node that accepts the records must apply too (`store/journal/attachments`). */
   readonly attachment?: Buffer | null;
 }
@@ -71,7 +73,7 @@ export class FanOut {
    * @returns Null if there was nothing to send. The result is reused, and is valid until the next call.
    */
   replicate(
-    { replicaSet, routes, conditional, attachment }: WriteOptions,
+    { replicaSet, routes, conditional, addsData, attachment }: WriteOptions,
     request: RequestName | null = null,
     read: readonly KeyPlace[] = NOTHING,
   ): Readonly<SentOperation> | null {
@@ -90,6 +92,7 @@ export class FanOut {
     const kind = request !== null ? 'forwardedWrite' : conditional ? 'conditionalWrite' : 'write';
     const first = replicaSet ?? routes.of(keys.partitionOf(outbox.slots[0]))[kind];
     const op = replicator.beginOperation(first);
+    replicator.quorumBatch().addsData ||= addsData;
     let more: ReplicaSet[] | null = null;
     for (let i = 1; i < count && replicaSet === null; i++) {
       const replicas = routes.of(keys.partitionOf(outbox.slots[i]))[kind];
@@ -156,7 +159,7 @@ export class FanOut {
     const { ring, routes, otherSites } = this.deps;
     if (outbox.count === 0) return;
     if (ring.layout !== null && !ring.isSole(this.store.identity.nodeId)) {
-      this.replicate({ replicaSet: null, routes, conditional: false });
+      this.replicate({ replicaSet: null, routes, conditional: false, addsData: false });
       return;
     }
     // No other node of this site needs the records. A node that joins later receives the resulting state.

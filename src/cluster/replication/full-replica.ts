@@ -1,21 +1,33 @@
 /**
- * Decides which transferred keys a node accepts although its disk refuses writes. Such a node refuses replicated
- * writes, including those that shrink a key, so their coordinator keeps hints. If it refused the hinted keys too, it
- * would never get the room back that the other replicas have got.
+ * Decides what a replica accepts although its disk refuses new data. Like a coordinator, it takes removals out of its
+ * reserve, since it would otherwise never get its room back. They come as replicated writes, or as keys for which their
+ * coordinator has kept hints.
  */
+import { ByteReader } from '../../base/bytes.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import type { Journal } from '../../store/journal/journal.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
-import { bytesOf, type Delta, isLarge } from './delta.ts';
+import type { Store } from '../../store/store.ts';
+import { bytesOf, type Delta } from './delta.ts';
+import { hasOnlyRemovals, hasWrites } from './replicate-frame.ts';
+
+/** Returns true if the disk can't take the writes among the operations of a frame, which are buf[start, end). */
+export function skipsWrites({ journal, checkpointer }: Store, buf: Buffer, start: number, end: number): boolean {
+  if (journal.failure === null || !hasWrites(new ByteReader(buf, start, end))) return false;
+  if (!journal.acceptsRemovals || !hasOnlyRemovals(new ByteReader(buf, start, end))) return true;
+  // The frame can't wait for this checkpoint, because reads wait behind it. Its coordinator tries again.
+  void checkpointer.whenRoomForRemovals(end - start);
+  return end - start >= journal.roomForRemovals;
+}
 
 /**
- * Returns true if what has arrived makes a large key smaller, and fits into the room that is kept for removals.
+ * Returns true if what has arrived makes a key smaller, and fits into the room that is kept for removals.
  * @param own this node's copy of the key, whose leaves need not be in memory
  * @param bytes the encoded size of `theirs`, which is what the journal has to take
  */
 export function freesRoom(journal: Journal, own: StoredKey | null, theirs: Delta | StoredKey, bytes: number): boolean {
-  if (!isLarge(own) || bytes >= journal.roomForRemovals) return false;
+  if (own === null || bytes >= journal.roomForRemovals) return false;
   if (theirs instanceof MissedEvents) return theirs.removesMoreThanItAdds;
   return (theirs instanceof KeyState ? theirs.bytes : bytesOf(theirs)) < bytesOf(own);
 }

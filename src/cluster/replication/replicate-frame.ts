@@ -13,6 +13,7 @@
  *     OP_COMPARE       u8 db, string key, u53 hash of the context
  *     OP_BASE          u8 db, string key, context
  *     OP_ATTACHMENT    a string with the changed libraries, as entries of TELL_INDEXES
+ *     OP_SYNC and OP_REMOVALS have nothing more
  */
 
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
@@ -24,6 +25,7 @@ import {
   OP_COMPARE,
   OP_HINT,
   OP_KIND,
+  OP_REMOVALS,
   OP_REQUEST,
   OP_SYNC,
   OP_WRITE,
@@ -55,7 +57,7 @@ export function skipRequest(r: ByteReader): void {
 }
 
 export function hasKey(kind: number): boolean {
-  return kind !== OP_SYNC && kind !== OP_ATTACHMENT;
+  return kind !== OP_SYNC && kind !== OP_REMOVALS && kind !== OP_ATTACHMENT;
 }
 
 /** Returns true if this kind of operation consists of a database, a key and a context or hash, with no record. */
@@ -110,6 +112,17 @@ export function hasWrites(r: ByteReader): boolean {
     const kind = r.u8();
     r.varint();
     if (skipToRecord(kind, r)) return true;
+  }
+  return false;
+}
+
+/** Returns true if the remaining operations include the marker `OP_REMOVALS`. */
+export function hasOnlyRemovals(r: ByteReader): boolean {
+  while (!r.done) {
+    const kind = r.u8();
+    r.varint();
+    if (kind === OP_REMOVALS) return true;
+    skipOperation(kind, r);
   }
   return false;
 }

@@ -111,6 +111,7 @@ class World {
       quotas: [{ peers: targets, need, fallbackFor: targets.map(() => null), durable: false }],
       durable: [],
       ownCopies: 1,
+      isForReads: false,
       conditional: false,
       min: 1,
       absentOwners: [],

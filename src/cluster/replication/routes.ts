@@ -324,6 +324,7 @@ export class Routes {
       durable,
       // The flag matters only with fallbacks. Leaving it false otherwise lets plain and conditional writes share a set.
       conditional: conditional && fallbackFor.some((owner) => owner !== null),
+      isForReads: false,
       min: Math.min(min, homes.length),
       absentOwners,
       quorumBatch: 0,
@@ -459,6 +460,7 @@ export class Routes {
       ownCopies: min > 1 ? copies : 1,
       durable: NO_PEERS,
       conditional: false,
+      isForReads: true,
       min: Math.min(min, homes.length),
       absentOwners: [],
       quorumBatch: 0,
@@ -479,6 +481,7 @@ export class Routes {
         ? replicas.quotas.map((quota) => quota.fallbackFor.map((peer) => peer?.id ?? '').join()).join(';')
         : '',
       replicas.min,
+      replicas.isForReads,
       replicas.absentOwners.join(),
       ids(replicas.durable),
     ].join('|');
@@ -491,6 +494,21 @@ export class Routes {
     return replicas;
   }
 }
+
+/**
+ * Returns true if full disks keep a write from the copies without which it fails: its minimum, its durable quota, or the
+ * second copy of a forwarded write.
+ */
+export function lacksRoom({ targets, quotas, min, ownCopies }: ReplicaSet, isForwarded: boolean): boolean {
+  let withRoom = 0;
+  for (let i = 0; i < targets.length; i++) if (!targets[i].isFull) withRoom++;
+  if (withRoom === targets.length) return false;
+  if (isForwarded && withRoom === 0) return true;
+  return (min > 1 && countWithRoom(quotas[0].peers) + ownCopies < min) || quotas.some(lacksDurableRoom);
+}
+
+const countWithRoom = (peers: readonly Peer[]) => peers.filter((peer) => !peer.isFull && peer.mayAnswer).length;
+const lacksDurableRoom = ({ peers, need, durable }: Quota) => durable && countWithRoom(peers) < need;
 
 /** Returns true if too few home replicas can still respond to meet the replica set's minimum or its durable quota. */
 export function lacksHomes({ homesIfTooFew, isHome }: Route, { min, quotas }: ReplicaSet): boolean {

@@ -21,7 +21,7 @@ import { STATES_TAKEN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import type { ReadGrants } from '../readiness/read-grants.ts';
 import { applyPart, decodePart, OVERLOAD_MS, type Part, partsOfState } from './collection-parts.ts';
-import { applyAhead, isLarge, loadForMerge } from './delta.ts';
+import { applyAhead, loadForMerge } from './delta.ts';
 import { freesRoom } from './full-replica.ts';
 import { DURABLE, EVENTS, ID_BYTES, IN_BACKGROUND, isInner, OFFER, PART, REPLACE, TAKEN } from './state-frame.ts';
 
@@ -177,7 +177,7 @@ export class StateReceiver {
   /** Returns true for a key that gives room back to a full disk, and for the offer of one that may do so. */
   private takesDespiteFullDisk({ place, what, replace, start, end }: Item): boolean {
     const own = headOf(this.keys, place);
-    if (typeof what === 'number') return isLarge(own);
+    if (typeof what === 'number') return own !== null;
     return !replace && !('unseen' in what) && freesRoom(this.store.journal, own, what, end - start);
   }
 

@@ -134,6 +134,20 @@ export class UnackedFrames {
     return latency;
   }
 
+  /**
+   * Notes that the peer has applied no write of this frame, so that it is no copy of them and gets hints. The frame stays
+   * until it is acknowledged, which confirms its reads.
+   */
+  onSkipped(peer: Peer, seq: number): void {
+    const sent = peer.unacked[seq - (peer.unacked[0]?.seq ?? 0)];
+    // A frame that was given up has its hints, and counts for nothing.
+    if (sent === undefined) return;
+    assert(sent.seq === seq, 'unacknowledged frames have consecutive numbers');
+    this.hintFrame(peer, sent.message);
+    const batch = this.findBatch(new ByteReader(sent.message.w.buf, SEQ_BYTES, sent.message.w.pos).u53());
+    if (batch !== null) (batch.skippedBy ??= []).push(peer);
+  }
+
   private uncount(peer: Peer, message: MessageWriter): void {
     peer.unackedBytes -= message.size;
     assert(peer.unackedBytes >= 0, 'a frame is acknowledged or given up only once');

@@ -38,6 +38,10 @@ export class CurrentCommand {
    * writes that require a minimum number of copies.
    */
   needsCopy = false;
+  /** True if so many replicas of the command's keys have full disks that it may only remove data. */
+  lacksRoom = false;
+  /** True if a replica whose disk is full must refuse the command's writes. */
+  addsData = true;
   /** The nodes that must accept the write, if the command sets its own quorum with `W`. Otherwise null. */
   replicaSet: ReplicaSet | null = null;
   /** The command's own `TIMEOUT` in ms, after which it stops waiting for more copies. 0 means no such limit. */
@@ -55,6 +59,8 @@ export class CurrentCommand {
   begin(): void {
     this.routes = this.usualRoutes;
     this.needsCopy = false;
+    this.lacksRoom = false;
+    this.addsData = true;
     this.keyGroup = null;
     this.partition = NO_PARTITION;
     this.isReplicaRead = false;

@@ -13,7 +13,8 @@
  *   and then rolls back and reruns in the same way.
  * - No replica accepts a write that was forwarded or requires a minimum number of copies. The write is dropped, because
  *   the forwarding node may have fenced it (`server/forwarding/fencing`), or the other side of a network partition may
- *   have a majority.
+ *   have a majority. If every replica says that its disk has not taken the write, no other node can have it. The
+ *   command is then rolled back and runs again, which gives it `-MISCONF` unless it only removes data.
  *
  * Invariants: a reply that has been sent is final, so newer state that arrives later is only merged. A write that
  * enough replicas have accepted is not undone because of such state, since other nodes may have built on the write.

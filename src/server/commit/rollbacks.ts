@@ -11,7 +11,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
-import { errorBytes, NO_HOMES_TO_READ, TOO_MANY_RERUNS } from '../../base/errors.ts';
+import { errorBytes, NO_HOMES_TO_READ, READ_ONLY_DISK, TOO_MANY_RERUNS } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -64,7 +64,7 @@ type ClusterView = Pick<
   | 'readLease'
 >;
 
-/** A command is rerun at most this many times. After that its client gets `-TRYAGAIN`. */
+/** A command is rerun at most this many times. After that its client gets `-TRYAGAIN`, or `-MISCONF` from full disks. */
 const MAX_RERUNS = 8;
 /** The longest time that keys stay blocked after a rollback while the journal is fsynced, in ms. */
 const SYNC_MS = 2000;
@@ -72,6 +72,7 @@ const SYNC_MS = 2000;
 const NO_FRAME = -1;
 
 const TRY_AGAIN = errorBytes(TOO_MANY_RERUNS);
+const NO_ROOM = errorBytes(READ_ONLY_DISK);
 const NO_REPLICAS_TO_READ = errorBytes(NO_HOMES_TO_READ);
 
 /** Retracted commands that are rolled back together, once the replicas have responded to all writes to their keys. */
@@ -325,6 +326,8 @@ export class Rollbacks {
       if (recordedReply !== null && tag !== 0)
         this.cluster.replyCache.record(stamp!.tag, stamp!.serial, stamp!.mark, UNDONE, UNSURE);
       if (isOvertaken(run)) this.fail(run.op, run.placeholder, OVERTAKEN);
+      else if (run.op.reruns >= MAX_RERUNS && run.quorumBatch.skippedBy !== null)
+        this.fail(run.op, run.placeholder, NO_ROOM);
       else this.runAgain(run.op, run.placeholder, run.argv, true);
     }
   }

@@ -3,11 +3,11 @@
  * reasons to wait or to refuse, and the admission of a command that runs on this node.
  */
 import { assert } from '../../base/assert.ts';
-import { NO_HOMES_TO_READ, NO_HOMES_TO_WRITE } from '../../base/errors.ts';
+import { NO_HOMES_TO_READ, NO_HOMES_TO_WRITE, READ_ONLY_DISK } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { lacksHomes, type Route, type Routes } from '../../cluster/replication/routes.ts';
+import { lacksHomes, lacksRoom, type Route, type Routes } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Client } from '../../connection/client.ts';
 import type { WaitReason } from '../../connection/wait-reasons.ts';
@@ -17,6 +17,7 @@ import type { Reruns } from '../commit/reruns.ts';
 import { isForwarded, isPinned, isRerun } from '../execution/internal-client.ts';
 import type { Outcome, Runner } from '../execution/runner.ts';
 import { MAX_HELD_MS } from '../execution/waiter-turns.ts';
+import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { MultiKeyLeases } from './multi-key-leases.ts';
 import * as placement from './placement.ts';
 
@@ -32,6 +33,7 @@ interface Deps {
   current: CurrentCommand;
   reruns: Reruns;
   multiKeyLeases: MultiKeyLeases;
+  forwardReceiver: ForwardReceiver;
 }
 
 export class KeyChecks {
@@ -42,6 +44,7 @@ export class KeyChecks {
   private readonly current: CurrentCommand;
   private readonly reruns: Reruns;
   private readonly multiKeyLeases: MultiKeyLeases;
+  private readonly forwardReceiver: ForwardReceiver;
 
   constructor(runner: RunnerView, cluster: Cluster, deps: Deps) {
     this.runner = runner;
@@ -49,6 +52,7 @@ export class KeyChecks {
     this.current = deps.current;
     this.reruns = deps.reruns;
     this.multiKeyLeases = deps.multiKeyLeases;
+    this.forwardReceiver = deps.forwardReceiver;
   }
 
   /** Records the partition that a connection writes to, so that a later WAIT knows which replicas to check. */
@@ -149,6 +153,11 @@ export class KeyChecks {
     return true;
   }
 
+  /** Notes whether full disks at the route's replicas leave a write too few copies. `admitHere` acts on that. */
+  checkRoom(client: Client, route: Route): void {
+    this.current.lacksRoom ||= lacksRoom(this.current.replicaSet ?? route.write, isForwarded(client));
+  }
+
   admitAsReplica(client: Client, command: Command): 'run' {
     assert(
       !command.write && client.output.placeholders === 0,
@@ -187,6 +196,11 @@ export class KeyChecks {
    * @param followsUncommitted True if the command writes to a slot on which an earlier command may still be rerun.
    */
   admitHere(client: Client, command: Command, argv: Argv, followsUncommitted: boolean): Outcome {
+    if (this.current.lacksRoom && command.addsData) {
+      // Without a minimum of copies, the client's own node may take the write alone.
+      if (this.current.routes.writeMin() === 1 && this.forwardReceiver.returnToOrigin(client)) return 'forward';
+      return this.runner.refuseNow(client, READ_ONLY_DISK);
+    }
     if (command.write && (this.waitForRevocation(client, argv) || this.waitForBacklog(client, argv))) return 'wait';
     this.stats.local++;
     if (command.write) this.classifyWrite(client, command, argv, followsUncommitted);
@@ -227,6 +241,9 @@ export class KeyChecks {
     const { current } = this;
     current.needsCopy = current.routes.writeMin() > 1 || isForwarded(client);
     current.conditional = followsUncommitted || current.needsCopy || command.restsOnState(argv);
+    // If a script or transaction is admitted as on a full disk, the replicas take whatever it may write there.
+    const isRestricted = current.lacksRoom || this.runner.store.journal.failure !== null;
+    current.addsData = command.addsData || (command.usesAnyKey && !isRestricted);
   }
 
   /** Returns true if an earlier read or write of a key in the slot is uncommitted, and may still have to be rerun. */

@@ -127,6 +127,7 @@ export class ManyKeys {
     }
     switch (where) {
       case placement.RUN:
+        if (command.write) for (const route of routes) this.checks.checkRoom(client, route);
         return this.checks.admitHere(
           client,
           command,

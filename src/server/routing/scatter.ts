@@ -91,7 +91,8 @@ export function scatter(
       (buf, start, end) => {
         if (buf[start] === 45) {
           error ??= Buffer.from(buf.subarray(start, end));
-          if (isRepeated(buf.latin1Slice(start, end))) refusals++;
+          const text = buf.latin1Slice(start, end);
+          if (isRepeated(text) || text.startsWith('-MISCONF ')) refusals++;
         } else if (how === 'sum') sum += Number(buf.latin1Slice(start + 1, end - 2));
         else if (how === 'list') {
           splitList(buf, start, list, answers);
