@@ -225,7 +225,7 @@ export class Reactions {
     const { store } = this.deps;
     const diskRefuses = store.journal.failure !== null;
     if (diskRefuses !== this.diskRefuses) {
-      this.diskRefuses = diskRefuses;
+      this.diskRefuses = this.cluster.peers.isSelfFull = diskRefuses;
       readiness.invalidateRoutes();
     }
     if (status.isAlone) store.keys.isSoleMember = status.isSole;

@@ -238,6 +238,7 @@ export class Router {
     }
     switch (where) {
       case placement.RUN:
+        if (command.write) this.checks.checkRoom(client, route);
         return this.checks.admitHere(client, command, argv, command.write && this.checks.isUndecided(slot));
       case placement.READ_FIRST:
         this.quorums.quorumReadThenRetry(client, argv, [i]);
@@ -270,6 +271,11 @@ export class Router {
     const { spec } = command;
     const secondDatabase = spec.databaseAt && this.runner.keys.databasesByNumber[argv.int(spec.databaseAt)];
     return !!secondDatabase && this.multiKeyLeases.waitIfGranted(client, command, argv, i, secondDatabase);
+  }
+
+  /** True if the running command may only remove data, because too many of its replicas have full disks. */
+  get lacksRoom(): boolean {
+    return this.current.lacksRoom;
   }
 
   /** True if the running command is committed through the log of a key group. */
