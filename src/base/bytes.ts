@@ -171,7 +171,7 @@ export function copyOf(src: Uint8Array, start: number, end: number): Buffer {
   return copy;
 }
 
-/** Returns a copy of src[start, end) that may be kept for long. One from `copyOf` keeps a block of Node's pool alive. */
+/** Returns a copy of src[start, end) to keep for long. One from `copyOf` keeps a block of Node's pool alive. */
 export function lastingCopyOf(src: Uint8Array, start: number, end: number): Buffer {
   const copy = Buffer.allocUnsafeSlow(end - start);
   copyBytes(copy, 0, src, start, end);

@@ -41,7 +41,7 @@ export class CircuitConnector {
    * the database, because ioredis loses track of it in an outage.
    */
   isResuming = false;
-  /** True if the next connection inherits from the present one, which has been ready and so may have state of the program. */
+  /** True if the next connection inherits from the present one, which has been ready and so may have state. */
   private passesOn = false;
   private stream: CircuitStream | null = null;
   private backend: Backend | null = null;

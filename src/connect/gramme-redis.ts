@@ -18,9 +18,9 @@ const ignore = () => {};
 const SEEN = Symbol('seen');
 
 /**
- * Holds the connector of the client whose ready handler runs. ioredis begins that handler by setting `status`, and makes
- * up `SELECT`s in it. The program's promise callbacks can run between the handler and the event `ready`, but they have
- * their own asynchronous context.
+ * Holds the connector of the client whose ready handler runs. ioredis begins that handler by setting `status`, and
+ * makes up `SELECT`s in it. The program's promise callbacks can run between the handler and the event `ready`, but they
+ * have their own asynchronous context.
  */
 const readyHandler = new AsyncLocalStorage<CircuitConnector | undefined>();
 

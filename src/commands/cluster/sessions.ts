@@ -1,4 +1,4 @@
-/** Implements the subcommands of `DYNAMO` by which a client goes on after it has lost its connection, or takes one over. */
+/** Implements the subcommands of `DYNAMO` by which a client goes on after a lost connection, or takes one over. */
 import { NOT_AN_INTEGER, RESERVED_CHANNEL, ReplyError } from '../../base/errors.ts';
 import { markOf } from '../../connection/stamp.ts';
 import { CHANNEL, PROGRAM_WRITES } from '../../connection/subscriptions.ts';

@@ -2,8 +2,8 @@
  * Keeps the sockets that short connections have left, so that the next ones need no handshake. A socket serves another
  * program only after its node has confirmed `DYNAMO NEWCLIENT`, and has sent nothing else.
  *
- * That command is sent twice. The first ends the former program's login and id at once. The second goes ahead of the next
- * program's commands, so that the node admits that program by the passwords and users that it has by then.
+ * That command is sent twice. The first ends the former program's login and id at once. The second goes ahead of
+ * the next program's commands, so that the node admits that program by the passwords and users that it has then.
  */
 import type { Host } from '../health/host.ts';
 import type { Ports, Timer } from '../wire/ports.ts';

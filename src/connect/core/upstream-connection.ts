@@ -24,7 +24,7 @@ export class SilenceError extends Error {}
 export interface Channel {
   readonly socket: Socket;
   handler: SocketHandler;
-  /** The bytes of a reply that the handler must not see. An error in its place is the node's refusal of the connection. */
+  /** The bytes of a reply that the handler must not see. An error in its place is a refusal of the connection. */
   hiddenBytes: number;
 }
 

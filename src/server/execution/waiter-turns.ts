@@ -1,9 +1,9 @@
 /**
  * Lets a woken waiter go before the other commands on its key, as in Redis.
  *
- * A waiter's *turn* begins when the key's coordinator wakes it, and ends when its command has run there. A waiter of the
- * coordinator itself nearly always runs at once. One of another node needs a round trip, and one whose keys are on disk
- * needs a read. Meanwhile the commands on that key wait, in their order of arrival.
+ * A waiter's *turn* begins when the key's coordinator wakes it, and ends when its command has run there. A waiter of
+ * the coordinator itself nearly always runs at once. One of another node needs a round trip, and one whose keys are on
+ * disk needs a read. Meanwhile the commands on that key wait, in their order of arrival.
  *
  * In a cluster a turn has a time limit, because the waiter's node may be slow or paused.
  */

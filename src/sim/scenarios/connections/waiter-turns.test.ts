@@ -1,5 +1,5 @@
 // @isolation simulated
-/** In a cluster with a lead, blocked clients are served before the pusher's next command, wherever they are connected. */
+/** With a lead, blocked clients are served before the pusher's next command, wherever they are connected. */
 import assert from 'node:assert/strict';
 import { TURN_MS } from '../../../server/execution/waiter-turns.ts';
 import type { Machine } from '../../cluster.ts';

@@ -1,5 +1,5 @@
 // @isolation simulated
-/** The event `expired` waits for `expire-settle` only where a write that prolongs the key can be late, or on request. */
+/** The event `expired` waits for `expire-settle` only where a write can prolong the key late, or on request. */
 import assert from 'node:assert/strict';
 import { eventsIn, listening } from '../../commands/listening.ts';
 import { longTest, test } from '../../effort.ts';
@@ -9,7 +9,7 @@ const EVENTS = ['notify-keyspace-events', 'Kx'];
 const TWO_COPIES = ['write-min-nodes', '2'];
 const TTL_MS = 5000;
 
-/** Returns after how many whole seconds each node's subscriber hears of a key's expiry, and checks that it does so once. */
+/** Returns after how many whole seconds each node's subscriber hears of an expiry, and checks that it does so once. */
 async function secondsLate(s: GroupScene, key: string, meanwhile = async () => {}): Promise<number[]> {
   const listeners = s.machines.map(() => s.strictClient());
   for (const [i, listener] of listeners.entries()) {
@@ -56,13 +56,7 @@ longTest('the event of a key that is only on disk comes within a second too', ()
     const pushOut = async () => {
       for (let i = 0; i < 20; i++) await s.call(s.machines[0], 'SET', `other:${i}`, 'v'.repeat(20_000));
       await s.time.sleep(4000);
-      assert.deepEqual(
-        s
-          .residentCopies(['a'])
-          .get('a')
-          ?.filter(({ object }) => object) ?? [],
-        [],
-      );
+      assert.deepEqual(s.residentCopies(['a']).get('a'), []);
     };
     assert.deepEqual(await secondsLate(s, 'a', pushOut), [0, 0, 0]);
   });
