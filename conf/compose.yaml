@@ -26,6 +26,9 @@ x-node: &node
     # The alias below, which has the addresses of all nodes. The seeds stay the same at any number of nodes.
     - --cluster-seeds
     - gramme:16379
+    # One name stands for all nodes, so this says how many it takes to found the cluster. Fewer with empty volumes wait.
+    - --cluster-founders
+    - "3"
     - --cluster-auto-join
     - "yes"
     # If the password is missing by mistake, clients are refused.

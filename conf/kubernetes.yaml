@@ -55,7 +55,7 @@ kind: StatefulSet
 metadata:
   name: gramme
 spec:
-  # It takes two pods to found the cluster, and three to survive a failure.
+  # It takes three pods to survive a failure. With fewer, lower --cluster-founders below too.
   # Before you lower this, run `gramme leave` in each pod that is to go.
   replicas: 3
   serviceName: gramme-nodes
@@ -114,6 +114,9 @@ spec:
             # If the password is empty by mistake, clients are refused.
             - --protected-mode
             - "yes"
+            # It takes three pods to found the cluster, or all if there are fewer. Fewer pods with empty volumes wait.
+            - --cluster-founders
+            - "3"
             # The durable profile: two pods have a write on disk before its reply, and a pod that is alone serves no keys.
             - --appendfsync
             - always

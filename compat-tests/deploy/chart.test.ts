@@ -39,8 +39,9 @@ longTest('Helm finds no flaw in the chart, and refuses wrong values by their nam
 
 longTest('the values become directives', { skip }, () => {
   assert.match(argumentsWith({}), /--appendfsync always --write-min-nodes 2 --read-min-nodes 2/);
-  assert.doesNotMatch(argumentsWith({ profile: 'cache' }), /appendfsync|min-nodes|founders|tls/);
-  assert.match(argumentsWith({ replicas: 1 }), /--cluster-founders 1/);
+  assert.doesNotMatch(argumentsWith({ profile: 'cache' }), /appendfsync|min-nodes|tls/);
+  for (const replicas of [1, 2, 3, 5])
+    assert.match(argumentsWith({ replicas }), new RegExp(`--cluster-founders ${Math.min(replicas, 3)} `));
   assert.match(argumentsWith({ groups: { all: ['*'] } }), /--linearizable-keys all \*/);
   assert.match(argumentsWith({ extraArgs: ['--databases', '32'] }), /--databases 32$/);
 });

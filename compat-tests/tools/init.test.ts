@@ -118,7 +118,7 @@ test('each size and profile has its directives, without a contradiction or a wea
     const { said, configOf } = await cluster(t, [...hosts, ...args]);
     const config = configOf(hosts[0]);
     assert.equal(names.map((name) => config.get(name)).join(' '), expected);
-    assert.equal(config.num('cluster-founders'), { 1: 0, 2: 2, 3: 2, 5: 3 }[size]);
+    assert.equal(config.num('cluster-founders'), 0);
     assert.match(said, printed);
     assert.equal(said.includes('warning'), size === 2);
     const shape = { copies: Math.min(size, 3), hosts: size, isDefaultOpen: false, sites: [] };
@@ -153,7 +153,7 @@ test('odd characters in prefixes and in the path stay text', async (t) => {
     configOf(host).list('cluster-seeds').length,
     configOf(host).num('cluster-founders'),
   ];
-  assert.deepEqual(['127.0.0.11', '127.0.0.12', '127.0.0.13'].map(founding).join(' '), '2,2 2,2 3,3');
+  assert.deepEqual(['127.0.0.11', '127.0.0.12', '127.0.0.13'].map(founding).join(' '), '2,0 2,0 3,0');
   assert.equal(variable('ops.env', 'GRAMME_CACERT'), `${out}/ca.crt`);
 });
 
@@ -237,7 +237,6 @@ test('a further node has the edits of the others, but none of their own lines', 
     'cluster-host': '10.0.0.2',
     'cluster-zone': '',
     'cluster-seeds': 'a.example.org:16379 10.0.0.2:16379',
-    'cluster-founders': '2',
     'cluster-announce-ip': '10.0.0.2',
     'cluster-announce-hostname': '',
   });

@@ -3,7 +3,7 @@ kind: StatefulSet
 metadata:
   name: {{ .Release.Name }}
 spec:
-  # It takes two pods to found the cluster, and three to survive a failure.
+  # It takes three pods to survive a failure. With fewer, lower --cluster-founders below too.
   # Before you lower this, run `gramme leave` in each pod that is to go.
   replicas: {{ .Values.replicas }}
   serviceName: {{ .Release.Name }}-nodes
@@ -74,11 +74,9 @@ spec:
             # If the password is empty by mistake, clients are refused.
             - --protected-mode
             - "yes"
-            {{- if eq (int .Values.replicas) 1 }}
-            # A single pod has no majority to wait for.
+            # It takes three pods to found the cluster, or all if there are fewer. Fewer pods with empty volumes wait.
             - --cluster-founders
-            - "1"
-            {{- end }}
+            - {{ min 3 (int .Values.replicas) | quote }}
             {{- if eq .Values.profile "durable" }}
             # The durable profile: two pods have a write on disk before its reply, and a pod that is alone serves no keys.
             - --appendfsync

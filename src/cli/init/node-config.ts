@@ -59,6 +59,7 @@ function ownLines({ name, isAddress }: Host, localFolder: string | null): string
 export const GROWN_FILE = 'grown.conf';
 /** Unlike a plain path, a pattern may match nothing. */
 const GROWN_PATTERN = '[g]rown.conf';
+/** Earlier releases wrote this line above `cluster-founders`. A further node gets neither of the two. */
 const MAJORITY_HEADING =
   '# It takes a majority of the nodes to found the cluster. So a node that has lost its disk does not serve alone.';
 const INCLUDE_HEADING = '# gramme init --add writes this file when the cluster grows.';
@@ -79,12 +80,11 @@ export function lackingMinimums(config: Config): string[] {
  * @param minimums the result of `lackingMinimums`
  */
 export function grownText(seeds: readonly string[], minimums: readonly string[]): string {
-  const founding = [GROWN_HEADING, `cluster-seeds ${seeds.join(' ')}`, `cluster-founders ${seeds.length}`];
-  return `${[...founding, ...minimums].join('\n')}\n`;
+  return `${[GROWN_HEADING, `cluster-seeds ${seeds.join(' ')}`, ...minimums].join('\n')}\n`;
 }
 
-function foundingBlock({ length }: readonly Host[], localFolder: string | null): string {
-  if (length > 1) return `${MAJORITY_HEADING}\ncluster-founders ${Math.floor(length / 2) + 1}`;
+function growthBlock({ length }: readonly Host[], localFolder: string | null): string {
+  if (length > 1) return '';
   const folder = literalPattern(localFolder ?? INSTALLED_FOLDER);
   return `${INCLUDE_HEADING}
 include ${quoteWord(`${folder}/${GROWN_PATTERN}`)}`;
@@ -112,7 +112,7 @@ cluster-port ${PORTS.bus}
 cluster-seeds ${hosts.map(({ name }) => formatAddress(name, PORTS.bus)).join(' ')}
 cluster-auto-join yes
 cluster-secret ${secrets.cluster}`,
-    foundingBlock(hosts, localFolder),
+    growthBlock(hosts, localFolder),
     `# ops is for you and the gramme tool, and app is for your programs. These are the hashes of their passwords.
 user default off
 user ops on #${hash(secrets.ops)} ~* &* +@all

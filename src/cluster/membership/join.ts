@@ -3,9 +3,9 @@
  * is the receiving side.
  *
  * A node without seeds founds a cluster of its own. A node with seeds sends a JOIN request to a member. If only *fresh*
- * nodes (nodes without a cluster) reach each other, the one with the lowest id founds the cluster, once all seeds have
- * been reached or a timeout has passed. A node that has lost its disk can't tell that its cluster exists, so founding
- * takes a majority of the seeds, or the number in `cluster-founders`. If that number is 1, the first seed may found a
+ * nodes (nodes without a cluster) reach each other, the one with the lowest id founds the cluster, once it has reached
+ * all addresses of the seeds or a timeout has passed. A node that has lost its disk can't tell that its cluster exists,
+ * so founding takes every seed, or the number in `cluster-founders`. If that number is 1, the first seed may found a
  * cluster alone. If several clusters result, they merge when they meet (`cluster-merge.ts`).
  *
  * This file also handles all links to *strangers*: nodes that are not in this node's cluster, or are in another era of
@@ -37,7 +37,7 @@ interface MembershipView extends AcceptorView {
   stayOut(why: string, advice: string): void;
 }
 
-/** How long nodes without a cluster wait for unreachable seeds before they found a cluster without them, in ms. */
+/** How long nodes without a cluster that are enough to found one wait for further addresses of the seeds, in ms. */
 const FOUND_AFTER_MS = 3000;
 /** A node founds a cluster only after no link has opened or closed for this many ms. */
 const SETTLE_MS = 300;
@@ -254,7 +254,7 @@ export class Join {
     const nodes = new Set(links.map(({ nodeId }) => nodeId)).size + 1;
     if (this.options.founders > 0) return nodes >= this.options.founders;
     const reached = seeds.list.map((seed) => this.membership.addressBook.reachOf(seed));
-    if (nodes > 1) return 2 * reached.filter((x) => x.isOwn || x.isLinked).length > reached.length;
+    if (nodes > 1) return reached.every((x) => x.isOwn || x.isLinked);
     // A name that stands for all nodes, as in Compose, has only this node's address while the others are down. So a node
     // with a name of its own counts as its only seed under another name only if some other node has come to it.
     const isShared = ownAddress.name !== '' && !seeds.list.every((seed) => ownAddress.isOwn(seed));
@@ -274,11 +274,12 @@ export class Join {
   /** Returns the reason why this node has not found a cluster yet, for the log. */
   private whyNoCluster(): string {
     const whys = this.unreachedSeeds();
-    if (whys.length > 0) return `seeds can't be reached: ${whys.join('; ')}`;
     const { autoJoin, founders } = this.options;
+    const needed = founders > 0 ? `${founders} seeds` : 'every seed and at least two nodes';
+    const rule = autoJoin && !this.hasFounders ? `. It takes ${needed} to found a cluster (cluster-founders)` : '';
+    if (whys.length > 0) return `seeds can't be reached: ${whys.join('; ')}${rule}`;
     const why = 'no reachable node belongs to a cluster';
     if (!autoJoin) return `${why}: run gramme plan and gramme commit to create one`;
-    const needed = founders > 0 ? `${founders} seeds` : 'a majority of the seeds and at least two nodes';
     return this.hasFounders ? why : `${why}, and it takes ${needed} to found one (cluster-founders)`;
   }
 

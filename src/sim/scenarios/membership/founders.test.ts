@@ -8,10 +8,10 @@ const LOCKS = ['linearizable-keys', 'locks', 'lock:'];
 /** Longer than any node waits before it founds a cluster, or replaces a member. */
 const LONG_MS = 15_000;
 
-async function startWhole(world: Pods, pods: readonly Pod[]): Promise<void> {
+async function startWhole(world: Pods, pods: readonly Pod[], key = 'lock:a'): Promise<void> {
   for (const pod of pods) await world.start(pod);
   await world.whole(pods);
-  assert.equal(await world.ask(pods[0], 'SET', 'lock:a', 'first', 'NX'), 'OK');
+  assert.equal(await world.ask(pods[0], 'SET', key, 'first', 'NX'), 'OK');
 }
 
 /**
@@ -22,33 +22,42 @@ function loseDisks(size: number, lost: number, added: number): Promise<void> {
   const world = new Pods(size + added);
   const names = Array.from({ length: size }, (_, i) => `live-${i}.live`);
   const directives = [LOCKS, ['cluster-seeds', ...names.map((name) => `${name}:16379`)], ['cluster-n', String(size)]];
+  // A key group that has lost a majority of its voters needs an operator, so an ordinary key is used then.
+  const key = 2 * lost > size ? 'mutex' : 'lock:a';
   return world.play(async () => {
     const old = names.map((_, i) => world.pod('live', i, ...directives));
-    await startWhole(world, old);
+    await startWhole(world, old, key);
     for (const pod of old) await world.stop(pod);
     const empty = names.slice(0, lost).map((_, i) => world.pod('live', i, ...directives));
     for (let i = size; i < size + added; i++) empty.push(world.pod('live', i, ...directives));
     for (const pod of empty) await world.start(pod);
     await world.sleep(LONG_MS);
-    for (const pod of empty) assert.match(String(await world.ask(pod, 'SET', 'lock:a', 'second', 'NX')), /^-LOADING/);
+    for (const pod of empty) assert.match(String(await world.ask(pod, 'SET', key, 'second', 'NX')), /^-LOADING/);
 
     const all = [...empty, ...old.slice(lost)];
     for (const pod of old.slice(lost)) await world.start(pod);
     await world.whole(all);
-    for (const pod of all) assert.equal(await world.ask(pod, 'GET', 'lock:a'), 'first');
+    for (const pod of all) assert.equal(await world.ask(pod, 'GET', key), 'first');
   });
 }
 
-test('the first seed waits for its cluster after the loss of its disk', () => loseDisks(3, 1, 0));
+test('two nodes of three wait for their cluster after the loss of their disks', () => loseDisks(3, 2, 0));
+longTest('the first seed waits for its cluster after the loss of its disk', () => loseDisks(3, 1, 0));
 longTest('nodes that are being added do not found a cluster with a seed that has lost its disk', () =>
   loseDisks(3, 1, 2),
 );
 longTest('two nodes of five wait for their cluster after the loss of their disks', () => loseDisks(5, 2, 0));
+longTest('three nodes of five wait for their cluster after the loss of their disks', () => loseDisks(5, 3, 0));
 
 /** Each case has the seeds as numbers of pods, the pods that start, further directives, and whether a cluster results. */
 const FOUNDINGS: [what: string, seeds: (number | string)[], started: number[], more: string[][], founds: boolean][] = [
   ['a node whose only seed is itself', [0], [0], [], true],
-  ['two of three seeds', [0, 1, 2], [1, 2], [], true],
+  ['two of three seeds', [0, 1, 2], [1, 2], [], false],
+  ['three of four seeds', [0, 1, 2, 3], [0, 1, 2], [], false],
+  ['all seeds', [0, 1, 2], [0, 1, 2], [], true],
+  ['two of three seeds with cluster-founders 2', [0, 1, 2], [1, 2], [['cluster-founders', '2']], true],
+  ['two nodes behind one name with cluster-founders 3', ['running'], [0, 1], [['cluster-founders', '3']], false],
+  ['three nodes behind one name with cluster-founders 3', ['running'], [0, 1, 2], [['cluster-founders', '3']], true],
   ['one of two seeds', [0, 1], [0], [], false],
   ['two of four seeds', [0, 1, 2, 3], [0, 1], [], false],
   ['a node that misses its only seed', [0], [1], [], false],
