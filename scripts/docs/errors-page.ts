@@ -37,8 +37,9 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       effect: UNKNOWN,
       advice: `The command takes effect once or not at all, perhaps later. Treat this error like a broken connection: read
         the key to find out, or repeat the command if that is safe. A second \`SET\` is usually harmless, but a second
-        \`INCR\` may count twice. A write whose coordinator stops answering normally runs on another node, and gets this
-        error only in these cases:`,
+        \`INCR\` may count twice. Reading the key settles no doubt while a member is away, because that member may have
+        the only copy of the write, which then takes effect when it is back. A write whose coordinator stops answering
+        normally runs on another node, and gets this error only in these cases:`,
       cases: [
         'Your node cannot reach a second node either.',
         'Only two replicas of the key are up, and one of them pauses.',
@@ -199,10 +200,17 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'The node has not joined yet',
       quotes: [errors.WAITING_TO_JOIN, errors.NO_MEMBER],
-      advice: `A node answers \`LOADING\` until it has found its cluster and has the layout of the ring. A new cluster needs a
-        majority of its seeds. The node's log says what it is waiting for. From then on it forwards commands to the members, but refuses flushes and changes of functions with
+      advice: `A node answers \`LOADING\` until it has found its cluster and has the layout of the ring. A new cluster needs all
+        of its seeds, or as many nodes as \`cluster-founders\` says. The node's log says what it is waiting for. From then on it forwards commands to the members, but refuses flushes and changes of functions with
         \`CLUSTERDOWN\` until it is a member itself. Without \`cluster-auto-join\`, run \`gramme plan\` and \`gramme commit\` to
         make it one.`,
+    },
+    {
+      title: 'The node waits for the other members',
+      quotes: [errors.AWAITING_MEMBERS, errors.AWAITING_RESTORED],
+      advice: `Another member may have writes that this node lacks, so start the members that \`gramme status\` names. After
+        [a crash of all nodes](../CLUSTER.md#after-a-crash-of-all-nodes), the others wait up to 60 s for them. After
+        [a restore](../BACKUP.md#restore-one-nodes-files), they wait until you start or remove them.`,
     },
     {
       title: 'The node is replacing a member',

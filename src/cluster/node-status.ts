@@ -18,6 +18,7 @@ interface ClusterView extends GroupsView {
   readonly membership: Membership;
   readonly stopping: StoppingNodes;
   readonly readiness: Readiness;
+  readonly comeback: { readonly isPending: boolean; readonly whyWaiting: string | null };
   readonly otherSites: OtherSites;
   readonly routes: Routes;
   readonly readGrants: { admitsWrite(): boolean };
@@ -87,6 +88,8 @@ export class NodeStatus {
     if (this.cluster.stopping.has(this.cluster.self)) return 'it is stopping';
     if (this.cluster.ring.layout === null || joining.awaitsMembership)
       return `it waits to join a cluster${joining.waitReason && `: ${joining.waitReason}`}`;
+    const { whyWaiting } = this.cluster.comeback;
+    if (whyWaiting !== null) return whyWaiting;
     if (this.wasReady) return null;
     if (this.cluster.readiness.isStarting) return 'it waits for its links';
     if (this.isFetching) return 'it fetches its partitions';
@@ -127,7 +130,9 @@ export class NodeStatus {
   mayRemove(partition: number): boolean {
     // The data of an expelled node is left untouched for `gramme recover`.
     if (this.isExpelled) return false;
-    const { routes, readiness, readGrants } = this.cluster;
+    const { routes, readiness, readGrants, comeback } = this.cluster;
+    // An absent member may have a write that has given the key a later expiry time.
+    if (comeback.isPending) return false;
     return (
       this.isAlone || (routes.coordinates(partition) && readiness.isFullyInSync(partition) && readGrants.admitsWrite())
     );

@@ -4,7 +4,7 @@
  * listed in this file.
  */
 
-import { REFETCHING, STARVED } from '../base/errors.ts';
+import { STARVED } from '../base/errors.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { isPortClosed } from './bus/dialer.ts';
 import type { Peer } from './bus/peers.ts';
@@ -56,7 +56,10 @@ export class Reactions {
       (peer) => leases.onLinkDown(peer),
       (peer) => cluster.groups.onLinkDown(peer),
     );
-    events.peerBack.add((peer) => cluster.groups.announceTo(peer));
+    events.peerBack.add(
+      (peer) => cluster.comeback.onPeerBack(peer),
+      (peer) => cluster.groups.announceTo(peer),
+    );
     events.sweep.add(
       (now) => cluster.contact.update(now),
       (now) => replicator.sweep(now),
@@ -69,6 +72,7 @@ export class Reactions {
       (now) => singleCoordinator.sweep(now),
       (now) => deadLinks.sweep(now),
       (now) => cluster.clockVote.sweep(now),
+      (now) => cluster.comeback.sweep(now),
       (now) => this.checkOwnState(now),
       (now) => cluster.takeover.sweep(now),
       (now) => cluster.handover.sweep(now),
@@ -148,7 +152,10 @@ export class Reactions {
       for (const peer of peers.byId.values()) this.remind(peer);
       this.cluster.clockVote.onVoter();
     }
-    if (ring.layout === null) status.forgetReadiness();
+    if (ring.layout === null) {
+      status.forgetReadiness();
+      this.cluster.comeback.onNoCluster();
+    }
     if (ring.layout === null || this.cluster.membership.regained.size > 0) this.waitForLinks();
     events.routesChanged.emit();
   }
@@ -221,7 +228,7 @@ export class Reactions {
    * Checks whether the disk refuses writes, whether this node is the sole member, and whether it may begin to serve.
    */
   private checkOwnState(now: number): void {
-    const { readiness, status, startupGate, laggingPeers, events } = this.cluster;
+    const { readiness, status, startupGate, comeback, laggingPeers, events } = this.cluster;
     const { store } = this.deps;
     const diskRefuses = store.journal.failure !== null;
     if (diskRefuses !== this.diskRefuses) {
@@ -235,7 +242,10 @@ export class Reactions {
     if (!store.timestamping.hasBegun) store.timestamping.begin(!status.isSole).catch(() => {});
     else if (this.cluster.membership.regained.size > 0) {
       this.cluster.repair.fetchRegained();
-      if (startupGate.checkOverdue(now)) events.refusing.emit(REFETCHING);
+      if (startupGate.checkOverdue(now)) events.refusing.emit(readiness.refusal);
+    } else if (!comeback.mayServe()) {
+      if (comeback.isWaiting && startupGate.checkOverdue(now, comeback.awaitsAbsent))
+        events.refusing.emit(readiness.refusal);
     } else {
       startupGate.open(now);
       laggingPeers.sweep();

@@ -55,6 +55,10 @@ export interface Identity extends Charter {
   ranAlone: boolean;
   /** True if `linearizable-keys` has changed, and the other members are not yet known to have the same list. */
   hasNewGroups?: boolean;
+  /** True from the start of a node with peers until its clean stop (`cluster/comeback`). */
+  isRunning?: boolean;
+  /** True from a restore until the members have compared their keys, or the node has found a running cluster. */
+  isUncompared?: boolean;
   /** Stored only during the first start after a restore, so that an interrupted start does not derive the IDs twice. */
   isRestoring?: true;
 }
@@ -124,6 +128,7 @@ export async function openIdentity(
     identity.origins = [identity.clusterId, ...identity.origins].slice(0, MAX_ORIGINS);
     identity.clusterId = createHash('sha256').update(`copy of ${identity.clusterId}`).digest('hex').slice(0, 16);
     identity.founded++;
+    identity.isUncompared = true;
     identity.seeds = seeds ?? '';
   }
   if (seeds === null) identity.ranAlone = true;

@@ -251,6 +251,24 @@ export const ASK_COMPLETION = relayedRpc(
   list(struct({ id: u53, key: str, isConfirmed: bool })),
 );
 
+/**
+ * What a node knows about its past (`cluster/comeback`). A node is settled if it has been serving, or was
+ * stopped cleanly. A new node has just joined, and shares the past of the members.
+ */
+export const SETTLED = 0;
+export const NEW = 1;
+export const CRASHED = 2;
+export const RESTORED = 3;
+/**
+ * Asks for the receiver's past, and from how many members it has taken in all writes since its start
+ * (`cluster/comeback-intake`).
+ */
+export const ASK_COMEBACK = rpc(
+  90,
+  nothing,
+  struct({ past: u8, hasTrees: bool, strays: partitionList, taken: varint, isStuck: bool }),
+);
+
 /** The request types that remove or replace data. They are refused unless the sender is a member of the cluster. */
 export const MEMBERS_ONLY: ReadonlySet<number> = new Set(
   [ASK_FLUSH, ASK_LEAVE, TELL_FUNCTIONS, TELL_INDEXES, TELL_SETTINGS, ASK_TOMBSTONES, DROP_TOMBSTONES].map(

@@ -8,6 +8,7 @@
  *
  * This class has no state of its own. The methods that every command calls allocate nothing.
  */
+import { REFETCHING, type ReplyError, STARVED } from '../../base/errors.ts';
 import type { Journal } from '../../store/journal/journal.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { ClusterEvents } from '../events/cluster-events.ts';
@@ -20,7 +21,7 @@ import type { Takeover } from './takeover.ts';
 
 /**
  * - `starved`: the process stalls again and again, so it refuses commands.
- * - `overdue`: the node takes long to fetch its partitions again, so it refuses commands.
+ * - `overdue`: the node takes long to fetch its partitions again, or waits for other members, so it refuses commands.
  * - `starting`: the node has started or stalled, and commands wait until it has links to its peers.
  * - `probing-link`: the node has lost a peer, and commands wait while it asks whether others still reach that peer.
  * - `serving`: the node runs commands.
@@ -44,6 +45,7 @@ interface Parts {
   readonly peers: Peers;
   readonly events: ClusterEvents;
   readonly startupGate: StartupGate;
+  readonly comeback: { readonly isWaiting: boolean; readonly refusal: ReplyError };
   readonly deadLinks: DeadLinks;
   readonly takeover: Takeover;
   readonly laggingPeers: LaggingPeers;
@@ -67,6 +69,12 @@ export class Readiness {
     const { startupGate, deadLinks } = this.parts;
     if (startupGate.isClosed) return startupGate.isStarved ? 'starved' : startupGate.isOverdue ? 'overdue' : 'starting';
     return deadLinks.isProbing ? 'probing-link' : 'serving';
+  }
+
+  /** The error for commands while this node is `starved` or `overdue`. */
+  get refusal(): ReplyError {
+    const { startupGate, comeback } = this.parts;
+    return startupGate.isStarved ? STARVED : comeback.isWaiting ? comeback.refusal : REFETCHING;
   }
 
   /** True if this node has started or stalled and still waits for links to its peers. A starved node does too. */

@@ -2,8 +2,9 @@
  * Holds back commands after a start or a stall, until this node has links to the other members. After a start, the
  * node's data is old and others may have taken over its partitions. After a stall, its links may have broken without
  * its knowledge. The wait is limited to `START_MS`, because the other members may be down. The gate
- * stays closed for longer while the node fetches partitions again after competing layouts (`Membership.regained`).
- * After `OVERDUE_MS` of that, the node refuses commands.
+ * stays closed for longer while the node fetches partitions again after competing layouts (`Membership.regained`),
+ * and while it waits for the writes of other members after a crash or a restore (`cluster/comeback`). After
+ * `OVERDUE_MS` of that, the node refuses commands.
  *
  * The gate also detects a *starved* node, which stalls again and again and never gets to serve. Such a node refuses
  * commands, so that its clients can try another node.
@@ -13,7 +14,7 @@ import type { Ring } from '../membership/ring-state.ts';
 
 /** The longest wait for the other members, in ms. Time in which this node is stalled does not count. */
 export const START_MS = 1500;
-/** Commands wait for this many ms at most while the node fetches partitions again. */
+/** Commands wait for this many ms at most while the node fetches keys. */
 const OVERDUE_MS = 5000;
 /** A node is starved if it keeps stalling for this many ms without serving in between. */
 const STARVED_MS = 1000;
@@ -32,7 +33,7 @@ export class StartupGate {
   isClosed = true;
   /** True if this node is starved, and refuses commands instead of holding them back. The gate is then closed. */
   isStarved = false;
-  /** True if the gate has been closed for `OVERDUE_MS`, so that this node refuses commands until it opens. */
+  /** True if the gate is closed for `OVERDUE_MS` or longer, so that this node refuses commands until it opens. */
   isOverdue = false;
   /** True once the gate has been open. */
   private hasOpened = false;
@@ -113,9 +114,12 @@ export class StartupGate {
     return (!missing && this.unfinishedWork === 0) || listened - this.since >= START_MS;
   }
 
-  /** Updates and returns `isOverdue`. */
-  checkOverdue(now: number): boolean {
-    this.isOverdue ||= this.peers.listeningTime(now) - this.since >= OVERDUE_MS;
+  /**
+   * Updates and returns `isOverdue`.
+   * @param isHopeless True if the wait is known to be long, so that commands are refused at once.
+   */
+  checkOverdue(now: number, isHopeless = false): boolean {
+    this.isOverdue ||= isHopeless || this.peers.listeningTime(now) - this.since >= OVERDUE_MS;
     return this.isOverdue;
   }
 

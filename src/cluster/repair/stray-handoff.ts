@@ -107,6 +107,13 @@ export class StrayHandoff {
     return this.foreignPartitions().filter((p) => this.isStray(p) || this.isKept(p)).length;
   }
 
+  /** The partitions of which this node has keys without being one of their present home replicas. */
+  get heldPartitions(): number[] {
+    const { ring, peers, trees } = this.deps;
+    const isHeld = (p: number) => trees.isReady(p) && trees.tree(p).count() > 0 && !ring.homes(p).includes(peers.self);
+    return Array.from({ length: ring.partitions }, (_, p) => p).filter(isHeld);
+  }
+
   /**
    * True if the only stray keys are copies that this member has taken for leases. They are never all gone while
    * commands span coordinators, and no replica waits for them: a write to one is replicated like any other.

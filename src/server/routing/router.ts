@@ -113,7 +113,7 @@ export class Router {
       if (this.checks.waitForRevocation(client, argv)) return 'wait';
       if (cluster.status.isAlone || !command.keyed) this.checks.noteWrite(client, command, ANYWHERE);
     }
-    if (!command.keyed || command.local) return command.publishes ? this.gate.checkPublisher(client, argv) : 'run';
+    if (!command.keyed || command.local) return this.gate.checkKeyless(client, command, argv);
     const asMember = this.gate.checkMembership(client, argv);
     if (asMember !== 'run') return asMember;
     const declared = this.runner.groupGuard.group;

@@ -4,16 +4,10 @@
  * before it looks at a command's keys.
  */
 
-import {
-  ADOPTING_GROUPS,
-  DUPLICATE_NODE,
-  EXPELLED,
-  GROUPS_CHANGING,
-  REFETCHING,
-  STARVED,
-  WAITING_TO_JOIN,
-} from '../../base/errors.ts';
+import { ADOPTING_GROUPS, DUPLICATE_NODE, EXPELLED, GROUPS_CHANGING, WAITING_TO_JOIN } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { isAnsweredDespiteLoss } from '../../commands/cluster/data-loss.ts';
+import type { Command } from '../../commands/core/table.ts';
 import type { Client } from '../../connection/client.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { isForwarded } from '../execution/internal-client.ts';
@@ -51,7 +45,8 @@ export class ServingGate {
       return 'wait';
     }
     if (cluster.status.isExpelled) return this.refuseAsOutsider(client);
-    if (!cluster.groups.isListChanging) return 'run';
+    // After a restore, this holds for key groups too, since their logs begin anew on the keys that the voters have.
+    if (!cluster.groups.isListChanging) return cluster.comeback.isRestoring ? this.checkReadiness(client, argv) : 'run';
     return this.runner.refuseNow(client, cluster.listChanges.isOwnRequest ? GROUPS_CHANGING : ADOPTING_GROUPS);
   }
 
@@ -67,15 +62,23 @@ export class ServingGate {
     const nodeState = this.cluster.readiness.node();
     if (nodeState === 'serving') return 'run';
     if (nodeState === 'starved' || nodeState === 'overdue')
-      return this.runner.refuseNow(client, nodeState === 'starved' ? STARVED : REFETCHING);
+      return this.runner.refuseNow(client, this.cluster.readiness.refusal);
     // A quorum read from before a stall may have missed later writes, so it must be repeated.
     client.routing.hasQuorumRead = false;
     this.waitingForStart.push(this.runner.suspend(client, argv, 'start'));
     return 'wait';
   }
 
+  /** Lets a command run that is not routed by keys, unless it uses data that other members may yet contradict. */
+  checkKeyless(client: Client, command: Command, argv: Argv): Outcome {
+    if (command.publishes) return this.checkPublisher(client, argv);
+    const { comeback, status } = this.cluster;
+    if (!comeback.isPending || status.isExpelled || isAnsweredDespiteLoss(command)) return 'run';
+    return command.write || command.spec.flags.includes('readonly') ? this.checkReadiness(client, argv) : 'run';
+  }
+
   /** Lets a command that publishes run if this node knows its cluster's subscribers. */
-  checkPublisher(client: Client, argv: Argv): Outcome {
+  private checkPublisher(client: Client, argv: Argv): Outcome {
     const { ring, status, startupGate } = this.cluster;
     if (ring.layout === null || status.isExpelled) return this.refuseAsOutsider(client);
     return startupGate.awaitsFirstLinks ? this.checkReadiness(client, argv) : 'run';

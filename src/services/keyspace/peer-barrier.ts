@@ -5,7 +5,7 @@
  * copies. The copies may be stale after a start or a stall. So the node first makes a trivial RPC to each peer. Links
  * deliver in order, so all earlier messages have arrived when the response does.
  */
-import { OTHERS_SILENT, REFETCHING } from '../../base/errors.ts';
+import { OTHERS_SILENT } from '../../base/errors.ts';
 import { ASK_TIME } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 
@@ -26,7 +26,7 @@ export async function awaitPeerBarrier(cluster: ClusterView): Promise<void> {
     // Always sleep once, because a node detects its own stall only when a timer runs.
     do await cluster.sleep(POLL_MS);
     while (cluster.readiness.isStarting && cluster.readiness.node() !== 'overdue');
-    if (cluster.readiness.isStarting) throw REFETCHING;
+    if (cluster.readiness.isStarting) throw cluster.readiness.refusal;
     const asked = [...cluster.peers.byId.values()].filter((peer) => peer.isHealthy);
     const answers = await Promise.allSettled(
       asked.map((peer) => cluster.rpc.call(peer, ASK_TIME, null, tries * ANSWER_MS)),
