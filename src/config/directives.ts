@@ -457,7 +457,7 @@ export const SECTIONS: Record<string, Row[]> = {
       '0',
       'start',
       integer(0n, 4096n),
-      'Number of new nodes that it takes to found a cluster, counting this node and the seeds that it reaches. With 0 it takes a majority of the seeds and at least two nodes, unless this node has no seed but itself. A node that has lost its disk then waits for its cluster, and does not serve alone.',
+      'Number of new nodes that it takes to found a cluster, counting this node and the seeds that it reaches. With 0 it takes every seed and at least two nodes, unless this node has no seed but itself. Nodes that have lost their disks then wait for their cluster. Set it if one name in cluster-seeds stands for all nodes.',
     ],
     [
       'cluster-secret',
