@@ -201,6 +201,10 @@ longTest('a copy gets no link to send anything over, not even with the seeds of 
     await world.stop(members[2]);
     world.restore(members[2], copy);
     await world.start(copy, members[2].host);
+    // A restored member serves alone only when an operator has removed the others.
+    const others = members.slice(0, 2).map(({ server }) => server!.nodeId);
+    const { planner } = world.parts(copy).membership;
+    assert.ok(planner.plan(others) !== null && planner.commit(others) !== null);
     await world.ready(copy);
     assert.equal(await world.ask(copy, 'DEL', ...world.written), world.written.size);
     for (const words of [['FLUSHALL'], ['FUNCTION', 'FLUSH']]) assert.equal(await world.ask(copy, ...words), 'OK');
