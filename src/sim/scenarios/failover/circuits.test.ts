@@ -285,11 +285,14 @@ for (const [name, check] of Object.entries({
     await Promise.all(all.map((program) => program.send('HELLO 3', 'SUBSCRIBE news')));
     let [sent, most] = [0, 0];
     const counting = s.ports.every(1, () => {
-      most = Math.max(most, all.filter(({ circuit }) => circuit.upstream?.phase === 'dialing').length);
+      // The limit holds for each host, and circuits may be dialing two of them while the preferred node changes.
+      const dialing = all.filter(({ circuit }) => circuit.upstream?.phase === 'dialing');
+      for (const { length } of Map.groupBy(dialing, ({ circuit }) => circuit.upstream!.host).values())
+        most = Math.max(most, length);
     });
     await duringStop(s, (n) => (n % 10 > 0 ? Promise.resolve() : publisher.send(`PUBLISH news ${sent++}`)));
     counting.cancel();
-    assert.ok(most <= MAX_DIALS, `${most} sockets have dialed at once`);
+    assert.ok(most <= MAX_DIALS, `${most} sockets have dialed one host at once`);
     assert.deepEqual(new Set(all.map(({ messages }) => messages.length)), new Set([sent]));
   },
 }))
