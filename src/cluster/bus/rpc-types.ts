@@ -212,7 +212,7 @@ export const TELL_PUBLISHING = rpc(50, struct({ timestamp: u53, origin: str, key
 /** Sends the definitions of search indexes (`services/metadata/index-definitions`). */
 export const TELL_INDEXES = rpc(51, byHand, nothing);
 /** Is answered when the sender has all of the receiver's libraries and indexes (`services/keyspace/definition-quorum`). */
-export const ASK_DEFINITIONS_SENT = rpc(90, nothing, nothing);
+export const ASK_DEFINITIONS_SENT = rpc(91, nothing, nothing);
 /** Runs a query on the receiver's share of a search index (`services/search/scatter`). */
 export const ASK_SEARCH = rpc(52, byHand, byHand);
 /** Announces that the sender has begun a clean stop (`cluster/readiness/stopping-nodes`). */
