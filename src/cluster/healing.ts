@@ -2,8 +2,9 @@
  * Restores the data of a member that has lost some (`store/data-loss`), and decides whether it may serve meanwhile.
  *
  * A *healer* of a partition is another home replica that is healthy and has lost nothing itself. This node serves as
- * long as each of its partitions has a healer or has already been compared with one. The loss is over when all
- * partitions have been compared. Other sites are not healers: they lack the writes that had not been sent to them yet,
+ * long as each of its partitions has enough healers or has already been compared with them. Under a minimum of copies
+ * one is not enough, because it may have missed acknowledged writes. The loss is over when all partitions have been
+ * compared. Other sites are not healers: they lack the writes that had not been sent to them yet,
  * so only an operator can decide that their copy is enough.
  */
 
@@ -15,6 +16,7 @@ import { ASK_LOSS } from './bus/rpc-types.ts';
 import type { ClusterDeps } from './cluster-deps.ts';
 import type { ClusterEvents } from './events/cluster-events.ts';
 import type { OtherSites } from './events/other-sites.ts';
+import { sourcesNeeded } from './membership/member-replacement.ts';
 import type { Ring } from './membership/ring-state.ts';
 import type { Readiness } from './readiness/readiness.ts';
 import type { StartupGate } from './readiness/startup-gate.ts';
@@ -104,11 +106,13 @@ export class Healing {
     return this.cluster.ring.homes(p).filter((id) => id !== this.cluster.self);
   }
 
-  private healerOf(p: number): Peer | undefined {
+  /** Returns as many healers as the partition needs, or null if it has fewer. */
+  private healersOf(p: number): Peer[] | null {
     const { byId } = this.cluster.peers;
-    return this.otherHomes(p)
-      .map((id) => byId.get(id))
-      .find((peer) => this.isHealer(peer));
+    const others = this.otherHomes(p);
+    const needed = sourcesNeeded(others.length + 1, this.deps.options.writeMin());
+    const healers = others.map((id) => byId.get(id)).filter((peer) => this.isHealer(peer));
+    return healers.length < needed ? null : healers.slice(0, needed);
   }
 
   private unhealed(): number[] {
@@ -120,7 +124,7 @@ export class Healing {
   private whyAlone(): string | null {
     const { ring, otherSites } = this.cluster;
     if (ring.layout === null) return NO_CLUSTER;
-    const p = this.unhealed().find((p) => this.healerOf(p) === undefined);
+    const p = this.unhealed().find((p) => this.healersOf(p) === null);
     if (p === undefined) return null;
     if (this.otherHomes(p).length > 0) return NO_HEALER;
     return otherSites.members.length > 0 ? ONLY_SITES : NO_REPLICA;
@@ -154,11 +158,15 @@ export class Healing {
     const { repair, ring } = this.cluster;
     const task = this.deps.store.scheduler.tasks.transfers;
     for (const p of this.unhealed()) {
-      const peer = this.healerOf(p);
-      if (peer === undefined || this.timer === null) return;
-      const { link } = peer;
-      // A new link may lead to a restarted peer that has lost data, so the comparison counts only on the same link.
-      if ((await task.runPiece(() => repair.compareWith(peer, p))) && peer.link === link) this.healed.add(p);
+      const healers = this.healersOf(p);
+      if (healers === null || this.timer === null) return;
+      let isHealed = true;
+      for (const peer of healers) {
+        const { link } = peer;
+        // A new link may lead to a restarted peer that has lost data, so the comparison counts only on the same link.
+        isHealed &&= (await task.runPiece(() => repair.compareWith(peer, p))) && peer.link === link;
+      }
+      if (isHealed) this.healed.add(p);
     }
     if (this.timer !== null && ring.layout !== null && this.unhealed().length === 0)
       await this.loss.end('this node has restored its lost data from other replicas');

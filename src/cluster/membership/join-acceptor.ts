@@ -122,12 +122,12 @@ export class JoinAcceptor {
     if (now - silentMs > askedAt + SILENT_MS) return besideRunningMember;
     const who = `member ${former.slice(0, 8)} has the same stable name as this node`;
     if (silentMs < SILENT_MS) return { replaces: former, delay: `${who}, and was still alive a moment ago` };
-    if (othersHaveAll(former, ring, (id) => this.deps.peers.isHealthy(id) && !membership.hasExpelled(id)))
-      return { replaces: former, delay: '' };
-    const advice = `start the other members, or remove that member with gramme plan --remove ${former.slice(0, 8)}`;
+    const isUp = (id: string) => this.deps.peers.isHealthy(id) && !membership.hasExpelled(id);
+    if (othersHaveAll(former, ring, isUp, this.deps.writeMin())) return { replaces: former, delay: '' };
+    const advice = `start the members with their data, or remove that member with gramme plan --remove ${former.slice(0, 8)}`;
     return {
       replaces: former,
-      delay: `${who}, and some of its partitions have no other replica that is up: ${advice}`,
+      delay: `${who}, and some of its partitions have too few other replicas that are up: ${advice}`,
     };
   }
 

@@ -7,7 +7,7 @@
  * node, an announced DNS name, or a bus port on a known machine (`cluster-host` or the loopback address).
  *
  * Two nodes can still be given the same name by mistake. So a member is never replaced while it responds, or while it
- * has the only available copy of a partition.
+ * may have the only available copy of a partition or of an acknowledged write. Its volume may merely not be mounted.
  */
 import { isIp, parseAddress } from '../../base/address.ts';
 import type { Member } from '../../ring/layout.ts';
@@ -42,15 +42,25 @@ export function predecessorOf(joiner: Named, members: readonly Named[]): string 
   return found.length === 1 ? found[0].id : null;
 }
 
-/** Returns true if every partition that the member `id` serves has another replica that is up. */
+/**
+ * Returns how many of a partition's other replicas a node must reach, so that one of them has each acknowledged write
+ * that the node has lost. Without a minimum of copies no number is enough, and one replica has to do.
+ */
+export function sourcesNeeded(homes: number, writeMin: number): number {
+  return writeMin > 1 ? Math.max(1, homes - writeMin + 1) : 1;
+}
+
+/** Returns true if every partition that the member `id` serves has enough other replicas that are up. */
 export function othersHaveAll(
   id: string,
   ring: { readonly partitions: number; homes(p: number): readonly string[] },
   isUp: (id: string) => boolean,
+  writeMin: number,
 ): boolean {
   for (let p = 0; p < ring.partitions; p++) {
     const homes = ring.homes(p);
-    if (homes.includes(id) && !homes.some((x) => x !== id && isUp(x))) return false;
+    const others = homes.filter((x) => x !== id && isUp(x));
+    if (homes.includes(id) && others.length < sourcesNeeded(homes.length, writeMin)) return false;
   }
   return true;
 }

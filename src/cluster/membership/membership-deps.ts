@@ -23,7 +23,7 @@ export interface ClusterPast {
 export interface MembershipOptions {
   autoJoin: boolean;
   /**
-   * The fewest nodes, of this node and its seeds, that may found a cluster without an operator, or 0 for a majority.
+   * The fewest nodes, of this node and its seeds, that may found a cluster without an operator, or 0 for all seeds.
    */
   founders: number;
   host: string;
@@ -45,6 +45,8 @@ export interface MembershipDeps extends BasicPorts {
   ownAddress: OwnAddress;
   seeds: Seeds;
   past: ClusterPast;
+  /** Returns the fewest nodes that have an acknowledged write. */
+  writeMin: () => number;
   /** Returns `Standing.listStage`. */
   listStage: () => number;
   /** Returns the other sites, which are opened after the cluster. */

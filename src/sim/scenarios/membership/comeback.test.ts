@@ -210,7 +210,7 @@ longTest('a node that joins during the wait neither ends it nor serves', () =>
 );
 
 for (const waitedMs of [3000, ABSENT_MS + SOON_MS])
-  for (const how of ['start empty', 'are removed'])
+  for (const how of ['start empty and are removed', 'are removed'])
     longTest(`the last member goes on when the others ${how} after ${waitedMs} ms`, () =>
       Outage.play(3, DURABLE, async (world, [a, ...lost]) => {
         const ids = lost.map(({ server }) => server!.nodeId);
@@ -218,14 +218,38 @@ for (const waitedMs of [3000, ABSENT_MS + SOON_MS])
         await world.boot(a);
         await world.sleep(waitedMs);
         for (const { disk } of lost) disk.wipe();
-        if (how === 'start empty') await world.boot(...lost);
-        else {
-          const { planner } = world.parts(a).membership;
-          assert.ok(planner.plan(ids) !== null && planner.commit(ids) !== null);
-        }
-        await world.serve(how === 'start empty' ? world.pods : [a], '400', 3 * SOON_MS);
+        const isAlone = how === 'are removed';
+        if (!isAlone) await world.boot(...lost);
+        await world.sleep(isAlone ? 0 : 2 * SOON_MS);
+        const { planner } = world.parts(a).membership;
+        assert.ok(planner.plan(ids) !== null && planner.commit(ids) !== null);
+        await world.serve(isAlone ? [a] : world.pods, '400', 3 * SOON_MS);
       }),
     );
+
+for (const size of [3, 5])
+  (size === 3 ? test : longTest)(`two of ${size} nodes that start without their volumes replace nobody`, () =>
+    Outage.play(size, DURABLE, async (world, pods) => {
+      const [a, b, outdated] = world.homesOf(KEYS[0]);
+      await world.cluster.stop(outdated);
+      assert.equal(await world.ask(a, 'SET', KEYS[0], '400'), 'OK');
+      const ids = world.parts(a).ring.members;
+      for (const pod of [a, b]) await world.cluster.stop(pod);
+      const volumes = [a, b].map(({ disk }) => disk.snapshot());
+      for (const { disk } of [a, b]) disk.wipe();
+      await world.boot(a, b, outdated);
+      await world.sleep(3 * SOON_MS);
+      assert.match(String(await world.ask(outdated, 'GET', KEYS[0])), /NOREPLICAS/);
+      assert.deepEqual(world.parts(outdated).ring.members, ids);
+      for (const [i, pod] of [a, b].entries()) {
+        await world.cluster.stop(pod);
+        pod.disk.copy(volumes[i]);
+      }
+      await world.boot(a, b);
+      await world.sleep(SOON_MS);
+      for (const pod of pods) assert.equal(await world.ask(pod, 'GET', KEYS[0]), '400');
+    }),
+  );
 
 longTest('the keys that only a fallback node holds are taken in too', () =>
   Outage.play(5, [], async (world, pods) => {

@@ -284,7 +284,7 @@ longStory('nor is one that has the last copy of a partition', async (world) => {
   await world.sleep(30_000);
   assert.match(
     world.parts(newcomer).status.whyNotReady() ?? '',
-    /some of its partitions have no other replica that is up/,
+    /some of its partitions have too few other replicas that are up/,
   );
   await world.stop(newcomer);
   await world.start(pods[2]);
