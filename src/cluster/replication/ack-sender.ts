@@ -178,8 +178,12 @@ export class AckSender {
     }
   }
 
-  /** Refuses the frames that were waiting for the journal, because all replies of their coordinator wait behind them. */
+  /**
+   * Refuses the frames that the journal has not stored. All replies of their coordinator wait behind them, and the
+   * acknowledgement of a later read would cover them.
+   */
   onJournalFailure(): void {
+    for (const pending of this.dueAcks) pending.refused = true;
     for (const { pending, seq } of this.acksAwaitingJournal.splice(0)) this.sendStatus(pending, seq, ACK_REFUSED);
   }
 

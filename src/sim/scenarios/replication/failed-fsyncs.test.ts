@@ -54,7 +54,7 @@ for (const [nodes, appendfsync, during] of cases<Case>(
       assert.match(await ask('INFO persistence'), /aof_last_write_status:err/);
       await s.time.sleep(3000);
       assert.match(await ask('DEL old'), /^MISCONF/);
-      if (nodes === 1 || appendfsync === 'everysec') assert.equal(await ask('GET old'), 'v');
+      assert.equal(await ask('GET old'), 'v');
 
       const stopped = during === 'a stop' ? s.stop(node) : null;
       for (const machine of s.machines)
@@ -93,5 +93,21 @@ test('a coordinator does not wait for replicas whose fsyncs have failed', () => 
     for (const { disk } of others) disk.failingSyncs = null;
     await s.time.sleep(5000);
     assert.deepEqual(await s.ask(coordinator, ['INCR', 'k']), { kind: 'ok', reply: 2 });
+  });
+});
+
+test('every node serves reads, whichever of them have a journal that fails', () => {
+  const s = new SimCluster({ seed: 1, nodes: 3, partitions: 8, appendfsync: 'always', settings: MAJORITY });
+  return s.play(async () => {
+    await s.ask(s.machines[0], ['SET', 'k', 'v']);
+    for (const failing of [...s.machines.map((machine) => [machine]), s.machines]) {
+      for (const { disk } of failing) disk.failingSyncs = 'EIO: i/o error, write';
+      await s.ask(s.machines[0], ['SET', '{k}other', 'v']);
+      await s.time.sleep(3000);
+      for (const machine of s.machines)
+        assert.deepEqual(await s.ask(machine, ['GET', 'k']), { kind: 'ok', reply: 'v' });
+      for (const { disk } of failing) disk.failingSyncs = null;
+      await s.time.sleep(15_000);
+    }
   });
 });
