@@ -129,7 +129,8 @@ function readerInCluster(
   if (isLogged) c.holdWrites(SOURCE);
   else progress.keepsKeys = client.routing.mustRunHere = true;
   const waits: Promise<void>[] = [];
-  const cold = placesOnDisk(c, added);
+  // The load of a moving key would wait for the whole move. The next run needs that key, and waits with a time limit.
+  const cold = placesOnDisk(c, added).filter(({ key }) => !keys.lock.has(key));
   if (cold.length > 0) waits.push(server.store.keyCache.loadForUse(cold, false, server.store.keyCache.limit));
   if (missing.length > 0) {
     const values = (progress.fetched ??= new FetchedValues());

@@ -30,9 +30,8 @@ function play(nodes: number, story: (s: ListChangeScene, change: string[]) => Pr
   });
 }
 
-/** Begins a change, and makes the disk of `holderOf` hang when half of its rows have moved. */
-async function moveHalf(s: ListChangeScene, change: string[]): Promise<void> {
-  const machine = holderOf(s);
+/** Begins a change, and makes the machine's disk hang when half of its rows have moved. */
+async function moveHalf(s: ListChangeScene, change: string[], machine = holderOf(s)): Promise<void> {
   const { regrouper, keys } = machine.server!.store;
   void s.call(machine, 'DYNAMO', 'GROUPS', ...change);
   await s.time.waitFor('moved rows', () => keys.lock.has(KEYS[0]) && regrouper.movedKeys >= 16, 20_000, 0.05);
@@ -41,7 +40,7 @@ async function moveHalf(s: ListChangeScene, change: string[]): Promise<void> {
 
 async function finish(s: ListChangeScene, afterMs: number): Promise<void> {
   await s.time.sleep(afterMs);
-  holderOf(s).disk.endHang();
+  for (const { disk } of s.machines) disk.endHang();
   await s.ended();
 }
 
@@ -173,6 +172,25 @@ for (const nodes of [1, 4])
       for (const key of lists) assert.equal(await s.call(holderOf(s), 'SCARD', key), KEYS.length);
     }),
   );
+
+longTest('a SORT waits no longer than others if its own coordinator is moving the rows of its pattern keys', () =>
+  play(3, async (s, change) => {
+    await s.call(s.machines[0], 'SADD', 'ids', ...KEYS.keys());
+    const coordinator = s.machines.find((m) => m.server!.routing!.cluster.routeOf(slotOf('ids')).coordinator === null)!;
+    await moveHalf(s, change, coordinator);
+    const began = s.time.monotonic();
+    const commands = [
+      ['SORT_RO', 'ids', 'GET', 'bull:*->text'],
+      ['SORT', 'ids', 'BY', 'bull:*->text', 'ALPHA', 'STORE', 'sorted'],
+    ];
+    const calls = s.machines.flatMap((at) => commands.map((words) => s.call(at, ...words)));
+    for (const reply of await Promise.all(calls)) assert.match(String(reply), /^-TRYAGAIN .* moving/);
+    assert.ok(s.time.monotonic() - began < 3000);
+    await finish(s, 0);
+    assert.equal(await s.call(coordinator, 'EXISTS', 'sorted'), 0);
+    assert.deepEqual(await s.call(coordinator, ...commands[0]), Array(KEYS.length).fill('word'));
+  }),
+);
 
 longTest('a change ends while transactions keep borrowing keys that do not move', () =>
   play(4, async (s, change) => {
