@@ -10,15 +10,17 @@ import type { Journal } from '../../store/journal/journal.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 import { bytesOf, type Delta } from './delta.ts';
-import { hasOnlyRemovals, hasWrites } from './replicate-frame.ts';
+import { hasOnlyRemovals, hasWrites, journalBytes } from './replicate-frame.ts';
 
 /** Returns true if the disk can't take the writes among the operations of a frame, which are buf[start, end). */
 export function skipsWrites({ journal, checkpointer }: Store, buf: Buffer, start: number, end: number): boolean {
   if (journal.failure === null || !hasWrites(new ByteReader(buf, start, end))) return false;
   if (!journal.acceptsRemovals || !hasOnlyRemovals(new ByteReader(buf, start, end))) return true;
+  // The frame may also carry replies, such as the members that SPOP has removed, and these take no room on the disk.
+  const bytes = journalBytes(new ByteReader(buf, start, end));
   // The frame can't wait for this checkpoint, because reads wait behind it. Its coordinator tries again.
-  void checkpointer.whenRoomForRemovals(end - start);
-  return end - start >= journal.roomForRemovals;
+  void checkpointer.whenRoomForRemovals(bytes);
+  return bytes >= journal.roomForRemovals;
 }
 
 /**

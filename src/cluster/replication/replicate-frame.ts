@@ -116,6 +116,22 @@ export function hasWrites(r: ByteReader): boolean {
   return false;
 }
 
+/** Returns the bytes of the remaining operations that go into the journal, which are the records and attachments. */
+export function journalBytes(r: ByteReader): number {
+  let bytes = 0;
+  while (!r.done) {
+    const kind = r.u8();
+    r.varint();
+    const begin = r.pos;
+    if (skipToRecord(kind, r)) {
+      const record = r.pos;
+      skipRecord(r);
+      bytes += r.pos - record;
+    } else if (kind === OP_ATTACHMENT) bytes += r.pos - begin;
+  }
+  return bytes;
+}
+
 /** Returns true if the remaining operations include the marker `OP_REMOVALS`. */
 export function hasOnlyRemovals(r: ByteReader): boolean {
   while (!r.done) {

@@ -137,3 +137,17 @@ test('a removal for which the replicas have no room at all gets MISCONF, and cha
     assert.deepEqual(await send(s, coordinator, ['GET k']), ['v']);
   });
 });
+
+test('full replicas take a removal whose record fits, although the reply that travels with it is as large again', () => {
+  const s = new SimCluster({ seed: 1, nodes: 3, partitions: 8, appendfsync: 'everysec', settings: MAJORITY });
+  return s.play(async () => {
+    const [coordinator, ...others] = s.homes('k');
+    const members = Array.from({ length: 301 }, (_, i) => `${i}`.padEnd(1000, '.'));
+    await send(s, coordinator, [`SADD k ${members.join(' ')}`]);
+    await s.time.sleep(100);
+    // This leaves half of the reserve for removals, which is 512 KB.
+    for (const other of others) await setRoom(other, 1);
+    assert.doesNotMatch((await send(s, others[0], ['SPOP k 300']))[0], /^MISCONF/);
+    assert.deepEqual(await send(s, others[1], ['SCARD k']), ['1']);
+  });
+});
