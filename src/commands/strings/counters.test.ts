@@ -1,7 +1,9 @@
 // @isolation simulated @quick
-/** Tests how counters merge when concurrent increments together exceed 64 bits, or the bounds of INCREX. */
+/** Tests how concurrent increments merge: their rounding, and sums beyond 64 bits or the bounds of INCREX. */
+import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { race } from '../../sim/sides.ts';
+import { race, Side } from '../../sim/sides.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
 
 const OUT_OF_RANGE = 'ERR value is not an integer or out of range';
 
@@ -21,6 +23,19 @@ test('floats that both sides have added do the same, and can be added to', async
     other: ['INCRBYFLOAT k 16'],
     after: { 'DECR k': OUT_OF_RANGE, 'INCRBYFLOAT k 1': '9223372036854775840' },
   });
+});
+
+test('both sides round a sum of floats alike, although each has had its own increment first', async () => {
+  const time = new VirtualTime();
+  const [one, other] = [await Side.open(1, time), await Side.open(2, time)];
+  one.run('SET k 0.1');
+  for (const m of one.made.splice(0)) other.receive(m);
+  one.run('INCRBYFLOAT k 400');
+  other.run('INCRBYFLOAT k 0.2');
+  for (const m of one.made) other.receive(m);
+  for (const m of other.made) one.receive(m);
+  assert.equal(one.run('GET k'), other.run('GET k'));
+  assert.equal(Number(one.run('GET k')), 400.3);
 });
 
 test('INCREX counts as INCRBY does, with what it has really added', async () => {

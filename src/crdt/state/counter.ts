@@ -99,8 +99,9 @@ export function counterValue(state: KeyState, base: string | null): string | nul
   }
   if (base !== null && parseLongDouble(base) === null) return null;
   let total = base ?? '0';
-  for (const [field, head] of state.fields) {
-    if (field.charAt(0) !== INCREMENT) continue;
+  // Floats are rounded after each addition, so all replicas must add the runs in the same order.
+  const runs = [...state.fields].filter(([field]) => field.charAt(0) === INCREMENT);
+  for (const [field, head] of runs.sort(([a], [b]) => (a < b ? -1 : 1))) {
     // A replica that missed an increment still holds an older sum of the same run, so use the latest sum.
     let e = head;
     for (let x = head.next; x !== null; x = x.next) if (x.hlc > e.hlc) e = x;
