@@ -138,6 +138,14 @@ function asPlainWrites(zset: Facts): string {
   return `DEL K & ZADD K ${members.map(([member, score]) => `${score} ${member}`).join(' ')}`;
 }
 
+/**
+ * Returns the plain `SET` as which a string's `NX` write reaches the other writers if it has found no key. It can then
+ * replace a second writer's value, and a third writer's edit applies on top of it.
+ */
+function withoutNx(write: string): string {
+  return write.replace(/^M?SETNX /, 'SET ').replace(/^(SET .*) NX$/, '$1');
+}
+
 async function openJudge() {
   const time = new VirtualTime();
   const one = await Side.open(9, time, true);
@@ -172,16 +180,20 @@ async function openJudge() {
       const isIdle = isDeepStrictEqual(alone[i], await known(race, [], passesAt));
       const isPlain = race.writes.length > 2 && /^\w+STORE K .*\bK\b/.test(write) && alone[i]['type'] === 'zset';
       if (isPlain) chosen.push([asPlainWrites(alone[i])]);
-      else chosen.push(isIdle ? [] : write.replace(' XX', '').split(' & '));
+      else if (isIdle) chosen.push([]);
+      else chosen.push((race.writes.length > 2 ? withoutNx(write) : write).replace(' XX', '').split(' & '));
     }
     // of two types that were made under one key, one shows
     const hasMade = (write: string, i: number) =>
       alone[i]['type'] === got['type'] && (/^(DEL|COPY)|STORE/.test(write) || /missing|due/.test(race.start));
     const isLost = (i: number) => ![undefined, got['type']].includes(alone[i]['type']);
-    if (race.writes.some(hasMade)) for (const i of chosen.keys()) if (isLost(i)) chosen[i] = [];
+    const shown = (writers: string[][]) =>
+      race.writes.some(hasMade) ? writers.map((lines, i) => (isLost(i) ? [] : lines)) : writers;
     const sent = race.writes.map((write) => write.split(' & '));
+    // Beside a writer of a lost type, two others still race as a pair does: as they were sent, or as they have chosen.
+    const readings = [sent, shown(chosen), ...(race.writes.length > 2 ? [shown(sent)] : [])];
     const orders: Facts[] = [];
-    for (const steps of [sent, ...(isDeepStrictEqual(sent, chosen) ? [] : [chosen])].flatMap(ordersOf))
+    for (const steps of new Map(readings.map((r) => [JSON.stringify(r), r])).values().flatMap(ordersOf))
       for (let at = 0; at <= (race.start === 'due' ? steps.length : 0); at++) orders.push(await after(race, steps, at));
     const wrong = wrongFacts(got, { writes: race.writes, before: await known(race, [], -1), alone, orders });
     return wrong.map((fact) => `${race.kind}, ${race.start}: ${race.writes.join(' | ')}: ${fact} is ${got[fact]}`);
@@ -263,6 +275,14 @@ for (const count of tiers([200], [2000], [Number.POSITIVE_INFINITY]))
   tieredTest('pairs of writes', async () => play(await stores(), sample(allPairs(), count)));
 
 longTest('three writers', async () => play(await stores(), triples(effort(1100, 20_000))));
+
+longTest('three writers in cases that searches have found', async () =>
+  play(await stores(), [
+    { kind: 'text', start: 'missing', writes: ['SET K ? KEEPTTL', 'SETRANGE K # ?', 'MSETNX K ?'] },
+    { kind: 'set', start: 'dated', writes: ['SET K ?', 'SDIFFSTORE K K S', 'SADD K x'] },
+    { kind: 'counter', start: 'due', writes: ['INCRBYFLOAT K 0.#', 'INCRBYFLOAT K 0.#', 'DEL K & INCRBY K #00'] },
+  ]),
+);
 
 longTest('across a cut within a cluster', () => {
   const cluster = new SimCluster({ seed: SEED, nodes: 3, partitions: 4 });
