@@ -256,6 +256,7 @@ const OTHER_ENTRIES: Record<string, string> = {
   'The list of key groups is changing': BEFOREHAND,
   'A node is adopting the list of key groups': BEFOREHAND,
   'The node has not joined yet': BEFOREHAND,
+  'The node waits for the other members': BEFOREHAND,
   'The node is replacing a member': BEFOREHAND,
   'The node knows no master': 'The Sentinel port runs no scripts or transactions.',
   'The node was expelled': BEFOREHAND,
