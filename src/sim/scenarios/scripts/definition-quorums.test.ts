@@ -157,15 +157,17 @@ test('five nodes change a definition only while every key can be written, and sh
   });
 });
 
-for (const [name, kind, isRestarted] of [
-  ['restarts', test, true],
-  ['was cut off', longTest, false],
+for (const [name, kind] of [
+  ['restarts', test],
+  ['has crashed', longTest],
+  ['was cut off', longTest],
 ] as const)
   kind(`a node that ${name} never serves the definitions that a majority has replaced`, () => {
     const scene = new DurableScene(3);
     return scene.withDefinitions(async () => {
       const [first, witness, late] = scene.machines;
-      if (isRestarted) scene.kill(late);
+      if (name === 'restarts') await scene.stop(late);
+      else if (name === 'has crashed') scene.kill(late);
       else scene.isolate(late);
       // Other messages overtake a large one.
       assert.equal(await scene.call(first, 'FUNCTION', 'LOAD', 'REPLACE', shop(80, 'x'.repeat(1_000_000))), 'shop');
@@ -174,7 +176,7 @@ for (const [name, kind, isRestarted] of [
         assert.equal(await scene.call(first, ...words(line)), 'OK');
       assert.equal(await scene.call(first, 'HSET', 'new:1', 'a', 'b'), 1);
       for (const m of [first, witness]) scene.powerCut(m);
-      if (isRestarted) await scene.start(late);
+      if (name !== 'was cut off') await scene.start(late);
       scene.network.healAll();
       const expected = {
         'FCALL price 0': 80,
@@ -187,9 +189,11 @@ for (const [name, kind, isRestarted] of [
       const firstAnswer = async (line: string) => {
         for (let tries = 0; ; tries++) {
           const reply = await scene.call(late, ...words(line));
-          if (tries === 5000 || !/^-(NOREPLICAS|TRYAGAIN|INDOUBT|CLUSTERDOWN)/.test(String(reply)))
+          // After a crash of all nodes, the two that are back wait a minute for the third.
+          const isWaiting = name === 'has crashed' && String(reply).startsWith('-LOADING');
+          if (tries === 5000 || !(isWaiting || /^-(NOREPLICAS|TRYAGAIN|INDOUBT|CLUSTERDOWN)/.test(String(reply))))
             return [line, reply];
-          await scene.time.sleep(2);
+          await scene.time.sleep(isWaiting ? 100 : 2);
         }
       };
       const answers = Promise.all(Object.keys(expected).map(firstAnswer));
