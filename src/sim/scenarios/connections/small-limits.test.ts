@@ -13,6 +13,9 @@ test('clients that wait for the journal continue as soon as it is written', () =
     await cluster.play(async () => {
       const client = cluster.client();
       const { time, machines } = cluster;
+      // A server that can append at once has no unwritten bytes. This one leaves them to the journal's next flush.
+      Object.assign(machines[0].server!.store.engine, { appendNow: undefined });
+      machines[0].disk.times = { call: { min: 0.1, mean: 0.1 }, sync: { min: 3, mean: 3 } };
       let longest = 0;
       for (const end = time.monotonic() + 1000; time.monotonic() < end;) {
         const began = time.monotonic();
