@@ -99,9 +99,9 @@ export function counterValue(state: KeyState, base: string | null): string | nul
   }
   if (base !== null && parseLongDouble(base) === null) return null;
   let total = base ?? '0';
-  // Floats are rounded after each addition, so all replicas must add the runs in the same order.
+  // Floats are rounded after each addition, so all replicas add the runs in one order: that in which the runs began.
   const runs = [...state.fields].filter(([field]) => field.charAt(0) === INCREMENT);
-  for (const [field, head] of runs.sort(([a], [b]) => (a < b ? -1 : 1))) {
+  for (const [field, head] of runs.sort(([a], [b]) => runStart(a) - runStart(b) || (a < b ? -1 : 1))) {
     // A replica that missed an increment still holds an older sum of the same run, so use the latest sum.
     let e = head;
     for (let x = head.next; x !== null; x = x.next) if (x.hlc > e.hlc) e = x;
