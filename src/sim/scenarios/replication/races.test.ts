@@ -139,11 +139,21 @@ function asPlainWrites(zset: Facts): string {
 }
 
 /**
- * Returns the plain `SET` as which a string's `NX` write reaches the other writers if it has found no key. It can then
- * replace a second writer's value, and a third writer's edit applies on top of it.
+ * Returns the commands as which a write reaches the other writers, where that shows only among three of them. Returns
+ * null for all other writes.
+ * @param alone the key after this write alone
  */
-function withoutNx(write: string): string {
-  return write.replace(/^M?SETNX /, 'SET ').replace(/^(SET .*) NX$/, '$1');
+function amongThree(write: string, alone: Facts, isIdle: boolean): string | null {
+  if (/^\w+STORE K .*\bK\b/.test(write) && alone['type'] === 'zset') return asPlainWrites(alone);
+  // An edit travels even if its side has had those bytes already.
+  if (write.startsWith('SETRANGE ')) return write;
+  if (isIdle) return null;
+  // An NX that has found no key replaces a second writer's value, and a third writer's edit applies on top of it.
+  if (/^M?SETNX |^SET .* NX$/.test(write)) return 'SET K ?';
+  // A product or a power counts as a SET of its result, to which a third writer's increment adds.
+  if (/^JSON.NUM(MULT|POW)BY K n /.test(write)) return `JSON.SET K n ${alone['$.n']}`;
+  // An INCRBY that has found an integer also adds to the others' floats, and the order decides how the sum is rounded.
+  return /\bINCRBY K /.test(write) ? write.replace('INCRBY ', 'INCRBYFLOAT ') : null;
 }
 
 async function openJudge() {
@@ -178,10 +188,8 @@ async function openJudge() {
       const passesAt = i === 0 ? -1 : 0;
       alone.push(await known(race, [[i, write]], passesAt));
       const isIdle = isDeepStrictEqual(alone[i], await known(race, [], passesAt));
-      const isPlain = race.writes.length > 2 && /^\w+STORE K .*\bK\b/.test(write) && alone[i]['type'] === 'zset';
-      if (isPlain) chosen.push([asPlainWrites(alone[i])]);
-      else if (isIdle) chosen.push([]);
-      else chosen.push((race.writes.length > 2 ? withoutNx(write) : write).replace(' XX', '').split(' & '));
+      const plain = race.writes.length > 2 ? amongThree(write, alone[i], isIdle) : null;
+      chosen.push(plain?.split(' & ') ?? (isIdle ? [] : write.replace(' XX', '').split(' & ')));
     }
     // of two types that were made under one key, one shows
     const hasMade = (write: string, i: number) =>
@@ -279,8 +287,15 @@ longTest('three writers', async () => play(await stores(), triples(effort(1100, 
 longTest('three writers in cases that searches have found', async () =>
   play(await stores(), [
     { kind: 'text', start: 'missing', writes: ['SET K ? KEEPTTL', 'SETRANGE K # ?', 'MSETNX K ?'] },
+    { kind: 'text', start: 'lasting', writes: ['SETRANGE K # ?', 'SET K ? XX', 'GETDEL K'] },
     { kind: 'set', start: 'dated', writes: ['SET K ?', 'SDIFFSTORE K K S', 'SADD K x'] },
     { kind: 'counter', start: 'due', writes: ['INCRBYFLOAT K 0.#', 'INCRBYFLOAT K 0.#', 'DEL K & INCRBY K #00'] },
+    { kind: 'counter', start: 'dated', writes: ['INCRBYFLOAT K 0.#', 'INCRBYFLOAT K 0.#', 'INCRBY K #00'] },
+    {
+      kind: 'document',
+      start: 'dated',
+      writes: ['JSON.CLEAR K n', 'JSON.NUMPOWBY K n #', 'JSON.SET K n 0 NX & JSON.NUMINCRBY K n #00'],
+    },
   ]),
 );
 
