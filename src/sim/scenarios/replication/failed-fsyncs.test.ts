@@ -111,3 +111,31 @@ test('every node serves reads, whichever of them have a journal that fails', () 
     }
   });
 });
+
+test('a forwarded write that meets the failure of all journals gets a true reply, and runs at most once', () => {
+  const settings = [...MAJORITY, ['cluster-coordinators', 'one']];
+  const s = new SimCluster({ seed: 1, nodes: 3, partitions: 4, appendfsync: 'always', settings });
+  return s.play(async () => {
+    const replies = new Map<string, string>();
+    const clients = s.machines.flatMap(({ address }) => [0, 1, 2].map(() => ({ address, client: s.client() })));
+    for (let round = 0; round < 8; round++) {
+      await s.time.sleep(5000);
+      await Promise.all(clients.map(({ address, client }) => client.call(address, ['PING'], 1000)));
+      for (const { disk } of s.machines) disk.failing = 'EIO: i/o error, write';
+      const pushes = clients.map(async ({ address, client }, i) => {
+        await s.time.sleep((i % 3) * (0.5 + round / 2));
+        const outcome = await client.call(address, ['RPUSH', 'jobs', `${round}-${i}`], 3000);
+        replies.set(`${round}-${i}`, outcome.kind === 'ok' ? 'OK' : outcome.message);
+      });
+      await Promise.all(pushes);
+      for (const { disk } of s.machines) disk.failing = null;
+    }
+    await s.time.sleep(15_000);
+    const outcome = await s.ask(s.machines[0], ['LRANGE', 'jobs', '0', '-1']);
+    assert.ok(outcome.kind === 'ok');
+    const jobs = outcome.reply as string[];
+    assert.equal(new Set(jobs).size, jobs.length);
+    for (const job of jobs) assert.doesNotMatch(replies.get(job)!, /^(MISCONF|NOREPLICAS|TRYAGAIN)/, job);
+    for (const [job, reply] of replies) assert.doesNotMatch(reply, /no reply in time/, job);
+  });
+});
