@@ -43,3 +43,20 @@ test('a member that may be lost is to be started again, or else replaced', () =>
     assert.match(advice, /\nif it is lost for good, replace it .* a new node, then gramme plan --remove 2936f499 and/);
   }
 });
+
+test('members that have left no majority are to be removed in one plan, at a member that is up', () => {
+  const plansFor = (...reasons: string[]) => {
+    const nodes = reasons.map((reason, i) => ({
+      id: `id${i}`,
+      address: `n${i}:6379`,
+      member: true,
+      reason,
+      disk: '',
+      troubles: {},
+    }));
+    return problemsOf({ nodes } as unknown as ClusterStatus).map(({ advice }) => /plan --remove.*/.exec(advice)![0]);
+  };
+  assert.deepEqual(plansFor('no answer', '', ''), ['plan --remove id0 and gramme commit']);
+  const both = 'plan --remove id0 id1 and gramme commit, both at n2:6379';
+  assert.deepEqual(plansFor('no answer', 'no answer', ''), [both, both]);
+});

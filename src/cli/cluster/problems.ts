@@ -22,7 +22,8 @@ const ADVICE: Record<Exclude<NodeStatus['reason'], ''>, { what: string; advice: 
   'certificate expired': { what: 'has an expired certificate', advice: `${RENEW_ADVICE}; --insecure shows its state` },
   replaced: {
     what: 'has been replaced: another node answers at its address',
-    advice: 'finish the replacement with gramme plan --remove ID and gramme commit (docs/MEMBERS.md)',
+    advice:
+      'start it with its data if that still exists, or finish the replacement with gramme plan --remove ID and gramme commit (docs/MEMBERS.md)',
   },
 };
 
@@ -31,7 +32,7 @@ const CLOCK_ADVICE = 'set the clock, and keep it right with NTP';
 export function problemsOf({ nodes }: ClusterStatus): Problem[] {
   const members = nodes.filter((n) => n.member);
   return [
-    ...members.flatMap((n) => (n.reason === '' ? [] : [absenceOf(n, n.reason)])),
+    ...members.flatMap((n) => (n.reason === '' ? [] : [absenceOf(n, n.reason, members)])),
     ...findDuplicateNodes(nodes),
     ...nodes.filter((n) => n.disk !== '').map((n) => about(n, `takes no writes: ${n.disk}`, WRITES_ADVICE)),
     ...diskFindings(nodes, 'problem'),
@@ -58,10 +59,16 @@ export function leftoverWarnings(nodes: readonly NodeStatus[]): Problem[] {
 const IF_LOST =
   'if it is lost for good, replace it (docs/MEMBERS.md): start a new node, then gramme plan --remove ID and gramme commit';
 
-function absenceOf(n: NodeStatus, reason: keyof typeof ADVICE): Problem {
+function absenceOf(n: NodeStatus, reason: keyof typeof ADVICE, members: readonly NodeStatus[]): Problem {
   const { what, advice } = ADVICE[reason];
   const mayBeLost = !['replaced', 'other password', 'certificate expired'].includes(reason);
-  return about(n, what, (mayBeLost ? `${advice}\n${IF_LOST}` : advice).replace(' ID ', ` ${n.id.slice(0, 8)} `));
+  // Without a majority, a commit must remove all absent members at once.
+  const absent = members.filter((member) => member.reason !== '');
+  const survivor = 2 * absent.length >= members.length && members.find((member) => member.reason === '');
+  const ids = (survivor ? absent : [n]).map(({ id }) => id.slice(0, 8)).join(' ');
+  const steps = `plan --remove ${ids} and gramme commit${survivor ? `, both at ${survivor.address}` : ''}`;
+  const text = mayBeLost ? `${advice}\n${IF_LOST}` : advice;
+  return about(n, what, text.replace('plan --remove ID and gramme commit', steps));
 }
 
 /** Finds two processes that run with the data of one node. */
