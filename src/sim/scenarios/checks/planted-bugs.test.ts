@@ -406,8 +406,11 @@ longTest('a chain that hides what a crash has taken', () =>
     scene({ nodes: 3 }, 'd0', async (s, [first, second, third]) => {
       await s.ask(first, 'dset', ['DSET', 'd0', 'a']);
       await s.sleep(2500);
+      // A power cut may spare an unsynced write, so this one must not reach the first node's disk at all.
+      first.disk.hang = { parts: ['journal'], onlySyncs: false };
       await s.ask(first, 'dset', ['DSET', 'd0', 'b']);
       s.cluster.powerCut(first);
+      first.disk.endHang();
       s.cut(first, second);
       s.cut(first, third);
       void s.cluster.start(first);
