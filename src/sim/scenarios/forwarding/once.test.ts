@@ -66,6 +66,8 @@ const FAULTS: Record<string, Fault> = {
 interface Call {
   at: Machine;
   words: string[];
+  /** The commands that follow it in its pipeline. */
+  later: string[][];
   outcome: Outcome;
   ms: number;
 }
@@ -106,7 +108,8 @@ async function run({ seed, nodes, fault, appendfsync, settings }: Run) {
       const began = cluster.time.monotonic();
       const outcomes = await client.pipeline(at.address, commands, 20_000);
       const ms = cluster.time.monotonic() - began;
-      for (const [i, outcome] of outcomes.entries()) calls.push({ at, words: commands[i], outcome, ms });
+      for (const [i, outcome] of outcomes.entries())
+        calls.push({ at, words: commands[i], later: commands.slice(i + 1), outcome, ms });
       await cluster.time.sleep(random.next() * 30);
     }
   };
@@ -167,6 +170,13 @@ function tookEffectOnce({ calls, final }: Result, isSerial: boolean): void {
   }
 }
 
+/** A read whose reply is lost can't run again if its pipeline then writes the key, since it would see that write. */
+function isOvertakenRead({ words: [name, key], later, outcome }: Call): boolean {
+  if (name !== 'GET' || outcome.kind === 'ok' || !outcome.message.startsWith('TRYAGAIN its reply was lost'))
+    return false;
+  return later.some((words) => words[0] === 'INCR' && words[1] === key);
+}
+
 const SHAPES = [
   [3, 'everysec'],
   [3, 'always'],
@@ -207,7 +217,7 @@ for (const seed of seeds(0, 2, 12))
       const result = await run({ seed, nodes, fault: 'isolate', appendfsync, settings: [['majority-keys', '*']] });
       tookEffectOnce(result, true);
       const isAnswered = ({ outcome }: Call) => outcome.kind === 'ok' || /may have run/.test(outcome.message);
-      assert.ok(result.calls.every((c) => c.at === result.victim || isAnswered(c)));
+      assert.ok(result.calls.every((c) => c.at === result.victim || isAnswered(c) || isOvertakenRead(c)));
       assert.ok(result.calls.some(({ outcome }) => outcome.kind !== 'ok' && /to write it/.test(outcome.message)));
     });
   }
