@@ -162,7 +162,7 @@ const TROUBLES: readonly Trouble[] = [
     async cause(t) {
       const ports = [await nodePort(), await nodePort(), await nodePort()];
       const start = (i: number, more = {}) => embed(t, temporaryDirectory(t), { ...memberOf(ports, i), ...more });
-      const [node, lost] = await Promise.all([start(0), start(1)]);
+      const [node, lost] = await Promise.all([0, 1].map((i) => start(i, { 'cluster-founders': 2 })));
       await formed([node, lost]);
       const calm = await look(node);
       await lost.terminate();
