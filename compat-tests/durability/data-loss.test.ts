@@ -220,20 +220,30 @@ longTest('members wait for a replica that has lost nothing, and for a person whe
   assert.equal(await c.call('GET', KEYS[0]), null);
 });
 
-longTest('a durable member does not heal from one replica, which may be outdated', async (t) => {
-  const directives = { 'write-min-nodes': 2, 'read-min-nodes': 2, 'cluster-partitions': 16 };
-  const [a, slow, outdated] = (await startNodes(t, { count: 3, mode: 'process', directives })).nodes;
-  await stop(outdated, false);
-  await fill(a);
-  await Promise.all([stop(a, true), stop(slow, false)]);
-  await Promise.all([a.restart(), outdated.restart()]);
-  await eventually(async () => assert.equal((await a.info('cluster')).get('peers_alive'), '1'));
-  await assert.rejects(a.call('GET', KEYS[0]), REFUSED);
-  await assert.rejects(outdated.call('GET', KEYS[0]), /NOREPLICAS|DATALOSS/);
-  await slow.restart();
-  await healed(a);
-  assert.deepEqual(await readAll(a), ALL_THERE);
-});
+for (const lead of ['the outdated one', 'the one with the loss'])
+  longTest(`a durable member with a loss makes no majority with an outdated one, led by ${lead}`, async (t) => {
+    const directives = { 'write-min-nodes': 2, 'read-min-nodes': 2, 'cluster-partitions': 16 };
+    const cluster = await startNodes(t, { count: 3, mode: 'process', directives });
+    const first = await cluster.preferredLead();
+    const [slow, other] = cluster.nodes.filter((node) => node !== first);
+    const [a, outdated] = lead === 'the outdated one' ? [other, first] : [first, other];
+    await stop(outdated, false);
+    await fill(a);
+    await Promise.all([stop(a, true), stop(slow, false)]);
+    await Promise.all([a.restart(), outdated.restart()]);
+    await eventually(async () => assert.equal((await a.info('cluster')).get('peers_alive'), '1'));
+    await assert.rejects(a.call('GET', KEYS[0]), REFUSED);
+    for (const [name, ...args] of [
+      ['GET', KEYS[0]],
+      ['MGET', ...KEYS],
+      ['SETNX', KEYS[1], 'new'],
+      ['DEL', KEYS[2]],
+    ])
+      await assert.rejects(outdated.call(name, ...args), /NOREPLICAS|DATALOSS/, name);
+    await slow.restart();
+    await healed(a);
+    assert.deepEqual(await readAll(a), ALL_THERE);
+  });
 
 longTest('with one copy no other member answers for the lost keys, or takes their partitions', async (t) => {
   const cluster = await startNodes(t, {

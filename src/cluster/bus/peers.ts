@@ -294,7 +294,7 @@ export class Peers {
     this.epoch++;
     this.deps.log.warn(
       { peer: peer.id.slice(0, 8) },
-      "a peer's disk refuses writes or is far behind, so other nodes coordinate writes in its place. Check that peer's log and disk",
+      "a peer's disk refuses writes, is far behind or has lost data, so other nodes coordinate writes in its place. Check that peer's log and disk",
     );
   }
 

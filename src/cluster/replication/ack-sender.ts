@@ -30,7 +30,7 @@ export class PendingAck {
   peer: Peer;
   /** The sequence number of the last frame that was processed. */
   seq = 0;
-  /** True if a frame since the last ACK was not applied because the disk has failed or is too far behind. */
+  /** True if a frame since the last ACK was not applied or not stored, for example because the disk has failed. */
   refused = false;
   /** The sequence numbers of the frames since the last ACK of which no write was applied (`full-replica.ts`). */
   readonly skipped: number[] = [];
