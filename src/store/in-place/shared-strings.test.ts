@@ -5,6 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { awaitedValue } from '../../crdt/state/key-deadline.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
@@ -69,6 +70,13 @@ const stepsOf = (lines: string[]) =>
     { maxLength: 60, size: 'max' },
   );
 
+/** The last node to write has got the `PERSIST`, but not the `SET` before it. */
+const OVERTAKEN = [
+  { who: 0, line: 'SET k b EX 900', arrival: 'last' as const },
+  { who: 2, line: 'PERSIST k', arrival: 'last' as const },
+  { who: 1, line: 'SET k a', arrival: 'all' as const },
+];
+
 for (const [type, lines] of Object.entries(LINES))
   (type === 'string' ? scaledTest : longTest)(
     `a ${type} that three actors write as bytes is what their events make of it`,
@@ -103,14 +111,18 @@ for (const [type, lines] of Object.entries(LINES))
               store.keys.wholeDatabases.applyFlush(store.keys.databases[0], floor);
             }
           } else {
-            const { context } = stateOf(side);
+            const state = stateOf(side);
+            const { context } = state;
+            // A write leaves an expiry time in place that has overtaken its value (`early-deadlines.ts`).
+            const replacesAll = [...state.entries()].every((e) => awaitedValue(state, e) === null);
             const wasPacked = isPacked(side);
             const previous = context.highestOf(keys.actor);
             side.run(line);
             if (wasPacked && isPacked(side) && previous < context.highest()) inPlace++;
             const { from, to, covers } = side.made[0]?.event ?? {};
             if (to !== undefined) assert.equal(from, previous > keys.chainStart ? previous : to - 1);
-            if (to !== undefined && line.startsWith('SET') && context.size > 0) assert.ok(covers?.equals(context));
+            if (to !== undefined && line.startsWith('SET') && context.size > 0 && replacesAll)
+              assert.ok(covers?.equals(context));
             for (const made of side.made.splice(0)) {
               mirrors[who].receive(made);
               for (const n of [0, 1, 2]) if (n !== who) flight.push([n, made]);
@@ -124,7 +136,7 @@ for (const [type, lines] of Object.entries(LINES))
         assert.equal(new Set(sides.map((side) => fingerprint(stateOf(side)))).size, 1);
       });
       const isEnough = () => inPlace > RUNS / 2;
-      await assertUntil(isEnough, property, { numRuns: RUNS });
+      await assertUntil(isEnough, property, { numRuns: RUNS, examples: type === 'string' ? [[OVERTAKEN]] : [] });
       assert.ok(isEnough(), `${inPlace} writes in place`);
     },
   );

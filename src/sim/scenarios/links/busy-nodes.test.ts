@@ -147,8 +147,10 @@ for (const [key, settings] of [
       };
       const [idle, busy] = [await waitAfter(0), await waitAfter(2000)];
       assert.equal(busy.text, idle.text);
-      // The last heartbeat of an idle node may be 100 ms older than the last signal of a busy one.
-      assert.ok(busy.ms <= idle.ms + 120, `${fault}: ${busy.ms} ms against ${idle.ms} ms`);
+      // The last heartbeat of an idle node may be 100 ms older than the last signal of a busy one. A voter also checks
+      // only every 100 ms whether an election is due, and the two runs meet different phases of that timer.
+      const allowedMs = settings === GROUP ? 220 : 120;
+      assert.ok(busy.ms <= idle.ms + allowedMs, `${fault}: ${busy.ms} ms against ${idle.ms} ms`);
     }
   });
 }

@@ -230,15 +230,15 @@ longTest('a line that is taken out counts, but a forgotten password opens no nod
 longTest('directives of nodes and releases that differ are warnings, which pass the check', async () => {
   const o = new Admin(3);
   await o.cluster.play(async () => {
-    const [a, b] = o.cluster.machines;
+    const [a, b, c] = o.cluster.machines;
     await o.restartWith(b, [
       ['appendfsync', 'always'],
       ['rename-command', 'flushall', ''],
     ]);
     await o.call(a, 'CONFIG', 'SET', 'write-min-nodes', '4');
-    let asked = 0;
-    o.hear = ([name], reply) =>
-      name === 'INFO' && asked++ % 3 === 0 ? String(reply).replace(/gramme_version:.*/, 'gramme_version:9.9.9') : reply;
+    // Releases may have different defaults, so the directives of b are compared only with those of its own release.
+    const isOfC = (reply: unknown) => String(reply).includes(`node_id:${c.server!.nodeId}`);
+    o.hear = (_, reply) => (isOfC(reply) ? String(reply).replace(/gramme_version:.*/, 'gramme_version:9.9.9') : reply);
     const { warnings } = await o.awaits(a, ({ ok }) => ok);
     const subjects = warnings.map(({ what }) => what.replace(/(:| between| for).*/, ''));
     assert.deepEqual(subjects, [
