@@ -2,11 +2,12 @@
  * Launches a program of this folder. The folder is CommonJS, so that a health check need not start the loader of ES
  * modules. A Node.js that is too old gets a clear message here, before any program fails on a part that it lacks.
  */
-const OLDEST = 26;
+const OLDEST = '26.11';
 /** The exit code with which Node.js ends an ES module that waits for something that can't happen any more. */
 const UNFINISHED = 13;
 
-if (Number.parseInt(process.versions.node, 10) < OLDEST) {
+const rank = (version) => version.split('.', 2).reduce((major, minor) => major * 1000 + Number(minor));
+if (rank(process.versions.node) < rank(OLDEST)) {
   console.error(`gramme: this is Node.js ${process.version}; version ${OLDEST} or newer is needed`);
   process.exit(1);
 }

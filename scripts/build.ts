@@ -42,9 +42,11 @@ const publicFiles = 'src/index.ts src/embed/api.ts src/client.ts';
 tsc(`${publicFiles} --ignoreConfig --module nodenext --noResolve --declaration --emitDeclarationOnly`);
 tsc('-p tsconfig.build.json --removeComments --declaration false');
 const threads = ['platform/sqlite/thread', 'platform/net/beacon-thread', 'platform/vectors/graph-thread'];
-const entries = ['main', 'private-files', 'index', 'cli/main', 'cli/parent-guard', ...threads];
+const entries = ['startup/main', 'startup/private-files', 'index', 'cli/main', 'cli/parent-guard', ...threads];
 const bundle = await rollup({
-  input: Object.fromEntries(entries.map((name) => [name.replace('platform/', ''), `${MODULES}/${name}.js`])),
+  input: Object.fromEntries(
+    entries.map((name) => [name.replace(/^(platform|startup)\//, ''), `${MODULES}/${name}.js`]),
+  ),
   external: (id) => isPackage(id) || id === './client.js',
   plugins: [constantNames],
 });

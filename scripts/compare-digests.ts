@@ -8,11 +8,13 @@
  * log line of a run. Equal digests say nothing about code that no run reaches, so the comparison also fails unless the
  * runs of the newer tree make a command wait for every reason (`src/connection/wait-reasons.ts`).
  */
+
 import { execFile, execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { unpackCommit } from '../compat-tests/harness/old-tree.ts';
 
 const ROOT = join(import.meta.dirname, '..');
 /** A commit's digests never change, so they are computed once. */
@@ -67,21 +69,11 @@ async function digestsOfCommit(name: string): Promise<Digests> {
   const cached: Digests = existsSync(cacheFile) ? JSON.parse(readFileSync(cacheFile, 'utf8')) : {};
   if (RUNS.every((run) => run in cached)) return cached;
 
-  const tree = mkdtempSync(join(tmpdir(), 'gramme-digests-'));
-  try {
-    const archive = join(tree, 'tree.tar');
-    execFileSync('git', ['archive', '--output', archive, commit, 'src', 'package.json', 'tsconfig.json'], {
-      cwd: ROOT,
-    });
-    execFileSync('tar', ['-xf', archive], { cwd: tree });
-    symlinkSync(join(ROOT, 'node_modules'), join(tree, 'node_modules'));
-    const digests = await digestsOfTree(tree);
-    mkdirSync(CACHE, { recursive: true });
-    writeFileSync(cacheFile, JSON.stringify(digests));
-    return digests;
-  } finally {
-    rmSync(tree, { recursive: true, force: true });
-  }
+  using parent = mkdtempDisposableSync(join(tmpdir(), 'gramme-digests-'));
+  const digests = await digestsOfTree(await unpackCommit(commit, parent.path, ['tsx']));
+  mkdirSync(CACHE, { recursive: true });
+  writeFileSync(cacheFile, JSON.stringify(digests));
+  return digests;
 }
 
 const [oldCommit = 'HEAD', newCommit] = process.argv.slice(2);

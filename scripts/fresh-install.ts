@@ -1,15 +1,16 @@
 /**
- * Tests a fresh installation: each package is packed, installed into an empty project with a Node.js from conda-forge
- * and without a compiler, and used as in docs/EMBEDDING.md. It needs `micromamba` on the PATH.
- *   npm run fresh-install                 on the newest Node.js
- *   npm run fresh-install -- 26.0 26      on these
- *   npm run fresh-install -- --tests 26   the tests of the SQLite engine and of durability there, too, with Node's own SQLite
- *   npm run fresh-install -- --long-tests the long tests of the same files
+ * Tests a fresh installation: each package is packed, installed into an empty project without a compiler, and used as
+ * in docs/EMBEDDING.md.
+ *   npm run fresh-install                 on this Node.js
+ *   npm run fresh-install -- 26.11 26     on these versions, which `micromamba` fetches from conda-forge
+ *   npm run fresh-install -- --tests      the tests of the SQLite engine and of durability there, too, with Node's own SQLite
  */
+
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
+import { parseArgs } from 'node:util';
 import { ROOT } from '../compat-tests/harness/project.ts';
 import { packClient } from './release/client-package.ts';
 import { Project, pack } from './release/installation.ts';
@@ -21,10 +22,7 @@ const ENGINE_TESTS = [
   ...['damage', 'kill'].map((name) => `compat-tests/durability/${name}.test.ts`),
 ];
 
-const args = process.argv.slice(2);
-const EFFORTS: Record<string, string> = { '--tests': 'usual', '--long-tests': 'long' };
-const efforts = args.flatMap((arg) => EFFORTS[arg] ?? []);
-const versions = args.filter((arg) => !(arg in EFFORTS));
+const { values, positionals } = parseArgs({ options: { tests: { type: 'boolean' } }, allowPositionals: true });
 
 const work = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-fresh-'));
 process.on('exit', () => fs.rmSync(work, { recursive: true, force: true }));
@@ -44,27 +42,36 @@ function programs(): string {
 /** Installs a version of Node.js, and returns the directory of its programs. */
 function nodeOf(version: string): string {
   const prefix = path.join(work, `node-${version}`);
-  const wanted = version === 'newest' ? 'nodejs' : `nodejs=${version}`;
-  execFileSync('micromamba', ['create', '-y', '-q', '-p', prefix, '-c', 'conda-forge', wanted], { stdio: 'ignore' });
+  execFileSync('micromamba', ['create', '-y', '-q', '-p', prefix, '-c', 'conda-forge', `nodejs=${version}`], {
+    stdio: 'ignore',
+  });
   return path.join(prefix, 'bin');
+}
+
+/** Returns a directory that has only the programs of this Node.js. Its own directory may have compilers too. */
+function thisNode(): string {
+  const bin = fs.mkdtempSync(path.join(work, 'node-'));
+  for (const name of ['node', 'npm', 'npx'])
+    fs.symlinkSync(path.join(process.execPath, '..', name), path.join(bin, name));
+  return bin;
 }
 
 const tarball = pack(work);
 const clientTarball = packClient(work);
 const system = programs();
 
-async function tryOn(version: string): Promise<void> {
-  const bin = nodeOf(version);
-  const project = new Project(path.join(work, `project-${version}`), `${bin}:${system}`);
+async function tryOn(name: string, bin: string): Promise<void> {
+  const project = new Project(path.join(work, `project-${name}`), `${bin}:${system}`);
   project.install(tarball);
   await project.check(clientTarball);
 
-  for (const effort of efforts)
-    execFileSync(path.join(bin, 'node'), ['--import', 'tsx', '--test', '--test-concurrency=2', ...ENGINE_TESTS], {
+  if (values.tests)
+    execFileSync(path.join(bin, 'node'), ['--test', '--test-concurrency=2', ...ENGINE_TESTS], {
       cwd: ROOT,
-      env: { ...project.env, PATH: `${bin}:${process.env['PATH']}`, GRAMME_SQLITE: 'node:sqlite', TEST_EFFORT: effort },
+      env: { ...project.env, PATH: `${bin}:${process.env['PATH']}`, GRAMME_SQLITE: 'node:sqlite' },
       stdio: 'inherit',
     });
 }
 
-for (const version of versions.length > 0 ? versions : ['newest']) await tryOn(version);
+if (positionals.length === 0) await tryOn('here', thisNode());
+for (const version of positionals) await tryOn(version, nodeOf(version));

@@ -7,4 +7,4 @@ const gramme: Gramme = {
   startCluster: async (nodes, directives) => (await import('./index.js')).startCluster(nodes, directives),
 };
 
-export = gramme;
+module.exports = gramme;

@@ -95,8 +95,8 @@ test('the search finds each way to pass a list as arguments', () => {
 test('only short lists are spread into arguments', () => {
   // The tests run from a compiled copy, so the sources are found from the working directory.
   const root = path.resolve('src');
-  const found = (fs.readdirSync(root, { recursive: true }) as string[])
-    .filter((file) => /\.(c?ts|js)$/.test(file) && !/^sim\/|\.(test|d)\.ts$/.test(file))
+  const found = fs
+    .globSync('**/*.{ts,cts,js}', { cwd: root, exclude: ['sim/**', '**/*.{test,d}.ts'] })
     .flatMap((file) => {
       const source = fs.readFileSync(path.join(root, file), 'utf8');
       return /[(,]\s*\.\.\.|\.apply\(|Reflect\./.test(source)

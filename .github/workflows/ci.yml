@@ -30,7 +30,7 @@ jobs:
       image: node:26-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The test of the rolling upgrade builds the last release from its commit.
           fetch-depth: 0
@@ -39,7 +39,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # This step is optional. Without micromamba, .ci/run skips the tests that need Redis 8.8, Valkey, Kubernetes or
       # other versions of Node.js.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: .ci/run ${{ matrix.part != '' && format('--release {0}', matrix.part) || '' }}

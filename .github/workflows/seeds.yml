@@ -22,7 +22,7 @@ jobs:
     env:
       GIVEN_SEED: ${{ inputs.seed }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The simulator needs no native package.

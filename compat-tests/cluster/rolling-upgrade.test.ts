@@ -14,12 +14,12 @@ import { promisify } from 'node:util';
 import { longTest } from '../../src/sim/effort.ts';
 import { hostsOf, open } from '../connect/clients.ts';
 import { NODE_FLAGS } from '../harness/child.ts';
-import { freshDirectory, removeDirectory } from '../harness/directories.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
 import type { ProcessNode } from '../harness/node.ts';
+import { unpackCommit } from '../harness/old-tree.ts';
 import { needs } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
-import { atEnd } from '../harness/scope.ts';
 import { GRAMME, startNodes } from '../harness/start.ts';
 import { runHere, succeeds } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
@@ -36,20 +36,15 @@ const skip = needs('git, and a clone with the history of the last release', hasH
  * esbuild does.
  */
 async function buildOldServer(t: TestContext): Promise<string> {
-  const directory = freshDirectory();
-  atEnd(t, () => removeDirectory(directory));
-  const run = (cwd: string, program: string, ...args: string[]) => promisify(execFile)(program, args, { cwd });
-  const archive = path.join(directory, 'old.tar');
-  await run(ROOT, 'git', 'archive', '--output', archive, OLD, 'bin', 'src', 'package.json', 'tsconfig.json');
-  await run(directory, 'tar', '-xf', archive);
-  fs.symlinkSync(path.join(ROOT, 'node_modules'), path.join(directory, 'node_modules'));
+  const directory = await unpackCommit(OLD, temporaryDirectory(t));
   // The bundle looks for the scripts of its threads in folders beside its own, such as `../sqlite`.
   const threads = ['sqlite/thread', 'net/beacon-thread'].map((name) => `${name}=src/platform/${name}.ts`);
   const entries = ['dist/main=src/main.ts', ...threads];
   const options = ['--bundle', '--platform=node', '--format=esm', '--packages=external', '--outdir=.'];
   // A single file would import the optional package `sqlite3` at its start, and fail where that is not installed.
   const lazyImports = ['--splitting', '--chunk-names=dist/[name]-[hash]'];
-  await run(directory, path.join(ROOT, 'node_modules/.bin/esbuild'), ...entries, ...options, ...lazyImports);
+  const esbuild = path.join(ROOT, 'node_modules/.bin/esbuild');
+  await promisify(execFile)(esbuild, [...entries, ...options, ...lazyImports], { cwd: directory });
   return path.join(directory, 'bin/gramme-server');
 }
 

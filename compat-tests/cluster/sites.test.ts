@@ -2,7 +2,7 @@
 /** Linked sites: what clients and operators see across them, and who gets no link. */
 
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect as dial } from 'node:net';
@@ -231,7 +231,7 @@ function acrossSites(started: () => Promise<Pair>): void {
   scaledTest('garbage at the site port ends that connection and nothing else', async (t) => {
     const { sites, east, west } = await clients(t);
     await east.set('before garbage', 'x');
-    const noise = Buffer.concat(KEYS.map((key) => createHash('sha512').update(key).digest()));
+    const noise = Buffer.concat(KEYS.map((key) => hash('sha512', key, 'buffer')));
     for (const bytes of [noise, Buffer.alloc(4096, 0xff), Buffer.from('*1\r\n$8\r\nFLUSHALL\r\n')]) {
       const socket = dial(sitePortOf(sites.east[0].port), '127.0.0.1').on('error', () => {});
       await new Promise((resolve) => socket.on('close', resolve).resume().end(bytes));

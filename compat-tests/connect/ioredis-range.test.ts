@@ -29,7 +29,7 @@ async function run(env: NodeJS.ProcessEnv, program: string, ...args: string[]): 
 /** Returns the arguments with which Node.js runs a test file of this folder. The file is compiled if this one is. */
 function argsOf(name: string): string[] {
   const file = path.join(import.meta.dirname, name);
-  return import.meta.filename.endsWith('.ts') ? ['--import', 'tsx', file] : [file.replace(/\.ts$/, '.js')];
+  return import.meta.filename.endsWith('.ts') ? [file] : [file.replace(/\.ts$/, '.js')];
 }
 
 for (const [which, wanted] of Object.entries({ oldest: OLDEST_IOREDIS, newest: IOREDIS_RANGE }))

@@ -43,11 +43,12 @@ export class ComposeProject {
   private readonly running = new Map<string, Container>();
   private readonly healthy = new Set<string>();
   private readonly volumes = new Map<string, string>();
+  private readonly image: Image;
+  private readonly network: Network;
 
-  constructor(
-    private readonly image: Image,
-    private readonly network: Network,
-  ) {
+  constructor(image: Image, network: Network) {
+    this.image = image;
+    this.network = network;
     network.zones.push((name) =>
       [...this.running]
         .filter(([service]) => name === service || this.services[service].networks.default.aliases.includes(name))

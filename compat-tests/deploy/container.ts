@@ -93,12 +93,12 @@ export class Container {
   private readonly child: ChildProcess;
   private readonly pid: Promise<string>;
   private readonly ended: Promise<number | null>;
+  private readonly link: Link;
+  readonly spec: ContainerSpec;
 
-  constructor(
-    image: Image,
-    private readonly link: Link,
-    readonly spec: ContainerSpec,
-  ) {
+  constructor(image: Image, link: Link, spec: ContainerSpec) {
+    this.link = link;
+    this.spec = spec;
     this.address = link.address;
     this.name = `${spec.ownNames[0]} at ${link.address}`;
     this.env = { ...image.env, ...spec.env };

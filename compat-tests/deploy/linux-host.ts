@@ -15,19 +15,21 @@ const OWN_FOLDERS = ['/etc', '/var/lib', '/var/log', '/var/backups'];
 export class LinuxHost {
   /** The machine's own folders are below this one. */
   readonly root = scratchDirectory('host');
+  private readonly scope: Scope;
+  readonly name: string;
+  private readonly link: Link;
+  private readonly path: string;
 
   /**
    * @param name the host's name
    * @param path the PATH of root
    * @param hosts the text of its `/etc/hosts`
    */
-  constructor(
-    private readonly scope: Scope,
-    readonly name: string,
-    private readonly link: Link,
-    private readonly path: string,
-    hosts: string,
-  ) {
+  constructor(scope: Scope, name: string, link: Link, path: string, hosts: string) {
+    this.scope = scope;
+    this.name = name;
+    this.link = link;
+    this.path = path;
     for (const folder of [...OWN_FOLDERS, '/etc/systemd/system']) fs.mkdirSync(this.root + folder, { recursive: true });
     const files = { passwd: 'root:x:0:0::/:/bin/sh\n', group: 'root:x:0:\n', 'login.defs': '', hosts };
     for (const [file, text] of Object.entries(files)) fs.writeFileSync(`${this.root}/etc/${file}`, text);

@@ -95,8 +95,10 @@ export class Load {
   private next = 0;
   private turn = 0;
   private isStopped = false;
+  private readonly endpoints: () => Endpoint[];
 
-  constructor(private readonly endpoints: () => Endpoint[]) {
+  constructor(endpoints: () => Endpoint[]) {
+    this.endpoints = endpoints;
     this.writers = Array.from({ length: WRITERS }, () => this.keepWriting());
   }
 

@@ -21,8 +21,10 @@ export class Operator {
   readonly prefix: string;
   readonly path: string;
   readonly network: Network;
+  private readonly scope: Scope;
 
-  constructor(private readonly scope: Scope) {
+  constructor(scope: Scope) {
+    this.scope = scope;
     made ??= { prefix: installPackage(), network: new Network() };
     this.prefix = made.prefix;
     this.network = made.network;

@@ -60,12 +60,9 @@ export class Pod extends Container {
   isReady = false;
   /** Whether it has started, and later answered the liveness probe with a no. */
   hasFailedLiveness = false;
+  private readonly pod: PodSpec;
 
-  constructor(
-    image: Image,
-    private readonly pod: PodSpec,
-    at: Placement,
-  ) {
+  constructor(image: Image, pod: PodSpec, at: Placement) {
     const [container] = pod.containers;
     const env = Object.fromEntries(container.env.map((variable) => [variable.name, resolve(variable, at)]));
     const expand = (word: string) => word.replace(/\$\((\w+)\)/g, (whole, name) => env[name] ?? whole);
@@ -81,6 +78,7 @@ export class Pod extends Container {
         container.volumeMounts.map(({ name, mountPath }) => [mountPath, directoryOf(name, pod, at)]),
       ),
     });
+    this.pod = pod;
     void this.keepProbing();
   }
 

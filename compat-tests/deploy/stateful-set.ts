@@ -27,13 +27,16 @@ export class Namespace {
   private readonly claims = new Map<number, Record<string, string>>();
   private readonly set: StatefulSet;
   private readonly services: Service[];
+  private readonly name: string;
+  private readonly image: Image;
+  private readonly network: Network;
+  private readonly installation: Installation;
 
-  constructor(
-    private readonly name: string,
-    private readonly image: Image,
-    private readonly network: Network,
-    private readonly installation: Installation,
-  ) {
+  constructor(name: string, image: Image, network: Network, installation: Installation) {
+    this.name = name;
+    this.image = image;
+    this.network = network;
+    this.installation = installation;
     [this.set] = objectsOf<StatefulSet>('StatefulSet', installation.manifest);
     const { spec } = this.set;
     const selects = ({ spec: { selector } }: Service) =>

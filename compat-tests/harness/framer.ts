@@ -31,8 +31,11 @@ export function replyEnd(bytes: Buffer, from = 0): number {
 export class ReplyFramer {
   /** How many replies are still expected at `at`. A collection is replaced by its parts. */
   private left = 1;
+  private at: number;
 
-  constructor(private at = 0) {}
+  constructor(at = 0) {
+    this.at = at;
+  }
 
   /**
    * @param bytes all that has arrived, from the same start each time

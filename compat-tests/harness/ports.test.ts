@@ -14,9 +14,8 @@ test('processes that begin their search at the same block get different ports, t
     const { freePort } = await import(${JSON.stringify(MODULE)});
     console.log(JSON.stringify(await Promise.all(Array.from({ length: 40 }, () => freePort(3)))));
     process.stdin.resume();`;
-  const loader = MODULE.endsWith('.ts') ? ['--import', 'tsx'] : [];
   const children = [1, 2, 3].map(() =>
-    spawn(process.execPath, [...loader, '--input-type=module', '-e', program], { stdio: ['pipe', 'pipe', 'inherit'] }),
+    spawn(process.execPath, ['--input-type=module', '-e', program], { stdio: ['pipe', 'pipe', 'inherit'] }),
   );
   try {
     const rows = await Promise.all(children.map(async ({ stdout }) => JSON.parse(`${await once(stdout, 'data')}`)));

@@ -38,11 +38,12 @@ export class RawConnection {
   private subscribed = false;
   private wake: (() => void) | undefined;
   private readonly openedAt = Date.now();
+  private readonly socket: Socket;
+  readonly timeoutMs: number;
 
-  private constructor(
-    private readonly socket: Socket,
-    readonly timeoutMs: number,
-  ) {
+  private constructor(socket: Socket, timeoutMs: number) {
+    this.socket = socket;
+    this.timeoutMs = timeoutMs;
     socket.setNoDelay(true);
     socket.on('data', (chunk: Buffer) => this.receive(chunk));
     socket.on('error', () => this.finish());

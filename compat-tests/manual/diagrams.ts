@@ -1,11 +1,11 @@
 /**
  * Finds the Mermaid diagrams of the manual, and renders them in a browser. To look at them, run:
  *
- *     node --import tsx compat-tests/manual/diagrams.ts DIRECTORY [PAGE ...]
+ *     node compat-tests/manual/diagrams.ts DIRECTORY [PAGE ...]
  *
  * That writes one PNG file for each diagram into the directory.
  */
-import { mkdirSync, readdirSync, readFileSync } from 'node:fs';
+import { globSync, mkdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { findProgram } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
@@ -22,10 +22,7 @@ export interface Diagram {
   source: string;
 }
 
-const allPages = () => [
-  'README.md',
-  ...readdirSync(join(ROOT, 'docs'), { recursive: true }).map((file) => `docs/${file}`),
-];
+const allPages = () => ['README.md', ...globSync('docs/**/*.md', { cwd: ROOT })];
 
 export function diagramsOf(pages = allPages()): Diagram[] {
   return pages

@@ -66,8 +66,10 @@ class Reader {
   readonly operator: Operator;
   private readonly bin = scratchDirectory('bin');
   private logins = '';
+  private readonly scope: Scope;
 
-  constructor(private readonly scope: Scope) {
+  constructor(scope: Scope) {
+    this.scope = scope;
     this.operator = new Operator(scope);
     const { cwd, prefix } = this.operator;
     fs.symlinkSync(`${prefix}/bin`, `${cwd}/bin`);

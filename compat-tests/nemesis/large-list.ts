@@ -1,7 +1,7 @@
 /**
  * Writes to one large list, on nodes that are short of CPU time, while one of them is paused for a while.
  *
- *   npm run build && taskset -c 0 node --import tsx compat-tests/nemesis/large-list.ts
+ *   npm run build && taskset -c 0 node compat-tests/nemesis/large-list.ts
  *   GRAMME_SERVER=../other/bin/gramme-server ...      another build
  *   ... --items 20000 --bytes 200 --clients 12 --pause 10 --after 30
  *

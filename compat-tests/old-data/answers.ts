@@ -2,7 +2,7 @@
  * Reads all that a client can see on a server, as a list of commands with their replies. The list is recorded from an
  * old release, and the test sends the same commands to today's server. Text has one character for each byte.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { HOST } from '../harness/clients.ts';
 import { encodeCommand, RawConnection } from '../harness/raw-connection.ts';
 import { isAggregate, parseReply, type Reply } from '../harness/reply.ts';
@@ -19,7 +19,7 @@ const MAX_TEXT_BYTES = 1000;
 function plain(reply: Reply): Value {
   if (isAggregate(reply)) return reply.items?.map(plain) ?? null;
   if (reply.text === null || reply.text.length <= MAX_TEXT_BYTES) return reply.text;
-  return `${reply.text.length} bytes with SHA-256 ${createHash('sha256').update(reply.text, 'latin1').digest('hex')}`;
+  return `${reply.text.length} bytes with SHA-256 ${hash('sha256', Buffer.from(reply.text, 'latin1'))}`;
 }
 
 const sorted = (list: Value[]) => list.toSorted((a, b) => (String(a) < String(b) ? -1 : 1));
@@ -39,7 +39,11 @@ const NORMAL_FORMS: Record<string, (reply: Value[]) => Value> = {
 };
 
 export class Client {
-  private constructor(private readonly connection: RawConnection) {}
+  private readonly connection: RawConnection;
+
+  private constructor(connection: RawConnection) {
+    this.connection = connection;
+  }
 
   static async connect(scope: Scope, port: number): Promise<Client> {
     const connection = await RawConnection.connect(HOST, port);

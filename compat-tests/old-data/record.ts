@@ -5,6 +5,7 @@
  *   npm run old-data -- 0.8.0                records this release, unless it has a recording
  *   npm run old-data -- --trees DIR 0.8.0    takes the built release from DIR/<commit>, or builds it there
  */
+
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
@@ -13,7 +14,7 @@ import { parseArgs } from 'node:util';
 import { ProcessCluster } from '../harness/cluster.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import type { ProcessNode } from '../harness/node.ts';
-import { ROOT } from '../harness/project.ts';
+import { unpackCommit } from '../harness/old-tree.ts';
 import { ManualScope, type Scope } from '../harness/scope.ts';
 import { launchNode } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
@@ -27,14 +28,11 @@ import { type Round, writesOf } from './writes.ts';
 const PIPELINE = 20;
 
 /** Builds a commit in a folder of `trees` unless that folder exists, and returns the path of its server. */
-function serverOf(commit: string, trees: string): string {
+async function serverOf(commit: string, trees: string): Promise<string> {
   const tree = path.resolve(trees, commit);
   if (!fs.existsSync(tree)) {
     // The folder gets its name last, so that a later run does not take a failed build for a finished one.
-    const draft = fs.mkdtempSync(`${tree}-`);
-    const archive = execFileSync('git', ['archive', commit], { cwd: ROOT, maxBuffer: Number.POSITIVE_INFINITY });
-    execFileSync('tar', ['-xf', '-'], { cwd: draft, input: archive });
-    fs.symlinkSync(path.join(ROOT, 'node_modules'), path.join(draft, 'node_modules'));
+    const draft = await unpackCommit(commit, path.resolve(trees), ['tsx']);
     execFileSync('npm', ['run', 'build'], { cwd: draft, stdio: 'inherit' });
     fs.renameSync(draft, tree);
   }
@@ -112,5 +110,5 @@ const trees = values.trees ?? freshDirectory();
 fs.mkdirSync(trees, { recursive: true });
 for (const recording of chosen) {
   const scope = new ManualScope();
-  await record(scope, recording, serverOf(recording.commit, trees)).finally(() => scope.end());
+  await record(scope, recording, await serverOf(recording.commit, trees)).finally(() => scope.end());
 }

@@ -1,6 +1,6 @@
 /**
  * The recorded list of public names, and the command that adds new ones to it:
- *   node --import tsx compat-tests/public-names/record.ts
+ *   node compat-tests/public-names/record.ts
  * It never takes a name out. Programs rely on these names, so one that has to go is deleted by hand, and the changelog
  * says so.
  */
@@ -11,7 +11,7 @@ import { declaredNames } from './declared.ts';
 import { servedNames } from './served.ts';
 
 export const LIST = 'compat-tests/public-names/names.txt';
-export const HOW_TO_RECORD = 'node --import tsx compat-tests/public-names/record.ts';
+export const HOW_TO_RECORD = 'node compat-tests/public-names/record.ts';
 
 const recordedNames = () => fs.readFileSync(path.join(ROOT, LIST), 'utf8').split(/\r?\n/).filter(Boolean);
 

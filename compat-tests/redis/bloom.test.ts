@@ -4,7 +4,7 @@
  * builds lack the module. `RECORD_BLOOM` names the port of an empty server with it, and records them again.
  */
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import type { TestContext } from 'node:test';
@@ -82,9 +82,7 @@ async function repliesOf(send: Awaited<ReturnType<typeof connect>>): Promise<str
     for (const line of LINES) {
       const whole = await send(...line.split(' ').flatMap(wordsOf));
       const reply = line.startsWith('DUMP') ? whole.slice(0, -2 - FRAME_BYTES) : whole;
-      replies.push(
-        `${line}: ${reply.length > LONG_REPLY_BYTES ? createHash('sha256').update(reply).digest('hex') : reply}`,
-      );
+      replies.push(`${line}: ${reply.length > LONG_REPLY_BYTES ? hash('sha256', reply) : reply}`);
     }
   }
   return replies;

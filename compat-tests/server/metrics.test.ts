@@ -1,7 +1,7 @@
 // @isolation shared
 /** The pages of the metrics port: the metrics for Prometheus, and the ring for a browser. */
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { longTest, test } from '../../src/sim/effort.ts';
 import type { ProcessNode } from '../harness/node.ts';
 import { freePort } from '../harness/ports.ts';
@@ -78,8 +78,8 @@ function checkPolicy(policy: string, html: string): void {
   for (const tag of ['style', 'script']) {
     const blocks = [...html.matchAll(new RegExp(`<${tag}>([\\s\\S]*?)</${tag}>`, 'g'))];
     assert.equal(blocks.length, 1, tag);
-    const hash = createHash('sha256').update(blocks[0][1]).digest('base64');
-    assert.ok(policy.includes(`${tag}-src 'sha256-${hash}'`), tag);
+    const digest = hash('sha256', blocks[0][1], 'base64');
+    assert.ok(policy.includes(`${tag}-src 'sha256-${digest}'`), tag);
   }
   assert.ok(!/ (style|on[a-z]+)=/.test(html), 'what the policy would forbid');
 }

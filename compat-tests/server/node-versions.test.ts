@@ -2,7 +2,7 @@
 /**
  * Rows and hints reach their files and are read back, on this Node.js and on each in `OTHER_NODES` (paths, separated by
  * colons). `.ci/run` names the oldest that `engines` allows, because its `node:sqlite` can do less than the newest.
- *   micromamba create -p /tmp/node26 -c conda-forge nodejs=26.0
+ *   micromamba create -p /tmp/node26 -c conda-forge nodejs=26.11
  *   OTHER_NODES=/tmp/node26/bin/node npm run test:release -- node-versions
  */
 

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import { temporaryFolders } from '../../src/data-directory.ts';
 import { type Directives, start, startCluster } from '../../src/index.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
+import { temporaryFolders } from '../../src/startup/data-directory.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import type { EmbeddedServer, ProcessNode } from '../harness/node.ts';
 import { ROOT } from '../harness/project.ts';

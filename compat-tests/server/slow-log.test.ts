@@ -4,7 +4,7 @@
  * that. The same expectations run against Redis, where it is installed.
  */
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { longTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { noReference, startReference } from '../harness/releases.ts';
@@ -13,7 +13,7 @@ import { startNode, startNodes } from '../harness/start.ts';
 const directives = { 'enable-debug-command': true, 'latency-monitor-threshold': 5 };
 
 const SCRIPT = "redis.call('INCR', KEYS[1]) return redis.call('STRLEN', ARGV[1])";
-const SHA = createHash('sha1').update(SCRIPT).digest('hex');
+const SHA = hash('sha1', SCRIPT);
 const BUSY = 'local x for i = 1, 3000000 do x = i * 1.5 end';
 const LIBRARY = `#!lua name=slow
 redis.register_function('count', function(keys) return redis.call('INCR', keys[1]) end)

@@ -2,7 +2,7 @@
 /** The files that `gramme init` writes, and its refusals. `deploy/init.test.ts` runs the files. */
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
-import { createHash, X509Certificate } from 'node:crypto';
+import { hash, X509Certificate } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { test } from 'node:test';
@@ -98,8 +98,7 @@ test('secrets are private and not printed, and the nodes get only hashes of the 
       assert.equal(fs.statSync(`${out}/${file}`).mode & 0o777, 0o600);
     if (file.includes('/')) assert.ok(![...passwords, read('ca.key')].some((secret) => text.includes(secret)), file);
   }
-  for (const password of passwords)
-    assert.ok(read(`${THREE[1]}/gramme.conf`).includes(`#${createHash('sha256').update(password).digest('hex')}`));
+  for (const password of passwords) assert.ok(read(`${THREE[1]}/gramme.conf`).includes(`#${hash('sha256', password)}`));
   assert.equal(read('.gitignore'), '*\n');
 });
 

@@ -6,7 +6,7 @@
  */
 
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import type { Redis } from 'ioredis';
@@ -50,7 +50,7 @@ async function fill(redis: Redis, release: Release): Promise<void> {
 }
 
 function digests(all: Record<string, unknown>): Record<string, string> {
-  const digest = (value: unknown) => createHash('sha1').update(JSON.stringify(value)).digest('hex');
+  const digest = (value: unknown) => hash('sha1', JSON.stringify(value));
   return Object.fromEntries(Object.entries(all).map(([key, value]) => [key, digest(value)]));
 }
 

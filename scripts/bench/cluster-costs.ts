@@ -2,7 +2,7 @@
  * What an operation costs three nodes, beside a primary with two replicas: the processor time of all three processes,
  * and the round trips between nodes that a hundred operations in one pipeline take in the simulator.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { info, Pipeline } from '../../compat-tests/harness/pipeline.ts';
 import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { SimCluster } from '../../src/sim/cluster.ts';
@@ -26,7 +26,7 @@ const CHANGE_MS = 3000;
 const VALUE = 'v'.repeat(100);
 const LIMIT = "local n = redis.call('INCR', KEYS[1]) if n < 2 then redis.call('EXPIRE', KEYS[1], 600) end return n";
 const UNLOCK = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end return redis.call('DEL', KEYS[1])";
-const shaOf = (script: string) => createHash('sha1').update(script).digest('hex');
+const shaOf = (script: string) => hash('sha1', script);
 
 /** Commands are parted by commas, N is a key's number, and NEW differs each time. Each may use the data before it. */
 const WORKLOADS = {

@@ -3,7 +3,7 @@
  * busy machine this says more than a rate.
  *
  *   npm run bench -- --only costs                                   all commands below
- *   node --import tsx scripts/bench/costs.ts 'GET k:__rand_int__'   commands of your own, in this order; `npm run build` comes first
+ *   node scripts/bench/costs.ts 'GET k:__rand_int__'   commands of your own, in this order; `npm run build` comes first
  *
  * The results rely on the fast path of `src/store/in-place/in-place-edits.ts`. The general path costs up to five times as
  * much. It serves hashes with TTLs of fields, the write by which a collection outgrows its compact encoding, commands

@@ -2,8 +2,8 @@
  * What a node costs as its cluster grows: the traffic of an idle one, and the bytes that it takes to reap a tombstone.
  * The nodes are simulated, so the figures are exact and the same on any machine.
  *
- *   node --import tsx scripts/bench/nodes.ts                  all sizes
- *   node --import tsx scripts/bench/nodes.ts --nodes 3,24     some sizes
+ *   node scripts/bench/nodes.ts                  all sizes
+ *   node scripts/bench/nodes.ts --nodes 3,24     some sizes
  */
 import { parseArgs } from 'node:util';
 import { REAP_AGE_MS } from '../../src/cluster/repair/deps.ts';

@@ -87,11 +87,12 @@ class Writers {
   private faultAt = Number.POSITIVE_INFINITY;
   private readonly acknowledged: string[] = [];
   readonly done: Promise<unknown>;
+  private readonly redis: Redis;
+  private readonly key: string;
 
-  constructor(
-    private readonly redis: Redis,
-    private readonly key: string,
-  ) {
+  constructor(redis: Redis, key: string) {
+    this.redis = redis;
+    this.key = key;
     this.done = Promise.all(Array.from({ length: WRITERS }, () => this.write()));
   }
 

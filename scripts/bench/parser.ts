@@ -1,7 +1,7 @@
 /**
  * Compares the request parser with `redis-parser` on the same bytes: pipelines of SET with 100-byte values, in chunks
  * of 64 KB. The key and the value are read as strings.
- *   node --import tsx scripts/bench/parser.ts
+ *   node scripts/bench/parser.ts
  */
 import { performance } from 'node:perf_hooks';
 import RedisParser from 'redis-parser';

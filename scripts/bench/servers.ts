@@ -8,6 +8,7 @@ import { freshDirectory, removeDirectory } from '../../compat-tests/harness/dire
 import type { ProcessNode } from '../../compat-tests/harness/node.ts';
 import { UNTIL_EXIT } from '../../compat-tests/harness/scope.ts';
 import { startNode, startNodes, startRedis } from '../../compat-tests/harness/start.ts';
+import './sqlite.ts';
 
 export type Who = 'gramme' | 'redis';
 /** Valkey's server, where it is installed: `VALKEY_SERVER` says where, unless it is found by its name. */

@@ -1,9 +1,11 @@
 /** Prints figures as a table, and writes it between the markers in docs/reference/PERFORMANCE.md. */
+
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { cpus, totalmem } from 'node:os';
-import { fileURLToPath } from 'node:url';
+import * as path from 'node:path';
+import { SQLITE } from './sqlite.ts';
 
-const PAGE = fileURLToPath(new URL('../../docs/reference/PERFORMANCE.md', import.meta.url));
+const PAGE = path.join(import.meta.dirname, '../../docs/reference/PERFORMANCE.md');
 
 export type Row = readonly string[];
 const HEAD: Row = ['', 'Gramme', 'redis-server', 'ratio'];
@@ -39,7 +41,7 @@ export function markdown(rows: readonly Row[], notes: readonly string[], head = 
 /** A line about the machine on which the figures were measured. */
 export function machine(): string {
   const [{ model }] = cpus();
-  return `${new Date().toISOString().slice(0, 10)}, ${cpus().length} x ${model.trim()}, ${Math.round(totalmem() / 2 ** 30)} GB, Node ${process.version}`;
+  return `${new Date().toISOString().slice(0, 10)}, ${cpus().length} x ${model.trim()}, ${Math.round(totalmem() / 2 ** 30)} GB, Node ${process.version} with ${SQLITE}`;
 }
 
 /** Replaces the text between a table's markers, if the page has this table. */

@@ -33,12 +33,10 @@ class QueueAt {
   /** What waits for the end of each unfinished job, by the job's number. */
   private readonly waiting = new Map<number, () => void>();
   private added = 0;
+  private readonly servers: readonly ProcessNode[];
 
-  constructor(
-    scope: Scope,
-    private readonly servers: readonly ProcessNode[],
-    port = servers[0].port,
-  ) {
+  constructor(scope: Scope, servers: readonly ProcessNode[], port = servers[0].port) {
+    this.servers = servers;
     const connection = { host: HOST, port, maxRetriesPerRequest: null };
     this.queue = new Queue('warm', { connection, defaultJobOptions: { removeOnComplete: { count: KEPT_JOBS } } });
     const worker = new Worker('warm', async () => {}, { connection, concurrency: UNFINISHED_JOBS });

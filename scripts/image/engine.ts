@@ -14,11 +14,12 @@ export class Engine {
   /** The environment of Compose, in addition to this process's. */
   private readonly composeEnv: NodeJS.ProcessEnv = {};
   private readonly isPodman: boolean;
+  readonly program: string;
+  private readonly composeCommand: string[];
 
-  private constructor(
-    readonly program: string,
-    private readonly composeCommand: string[],
-  ) {
+  private constructor(program: string, composeCommand: string[]) {
+    this.program = program;
+    this.composeCommand = composeCommand;
     // The program `docker` may be podman's substitute for it.
     this.isPodman = /podman/i.test(this.run('--version'));
   }

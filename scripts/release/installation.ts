@@ -3,11 +3,13 @@
  * `gramme-client` gets a second project, which has no server.
  * `fresh-install.ts` and `release.ts` differ only in the Node.js and the options with which they install it.
  */
+
 import assert from 'node:assert/strict';
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { freePort } from '../../compat-tests/harness/ports.ts';
 import { ROOT } from '../../compat-tests/harness/project.ts';
 import { assertClientContents, assertContents } from './contents.ts';
@@ -27,17 +29,19 @@ export class Project {
   readonly env: NodeJS.ProcessEnv;
   /** The version of the project's Node.js, with which each line of output begins. */
   private readonly name: string;
+  readonly folder: string;
+  private readonly programs: string;
+  private readonly ioredis: string;
 
   /**
    * @param folder must not exist yet
    * @param programs the project's PATH
    * @param ioredis the version or range of ioredis that the project installs
    */
-  constructor(
-    readonly folder: string,
-    private readonly programs: string,
-    private readonly ioredis = IOREDIS_RANGE,
-  ) {
+  constructor(folder: string, programs: string, ioredis = IOREDIS_RANGE) {
+    this.folder = folder;
+    this.programs = programs;
+    this.ioredis = ioredis;
     // npm sets variables about Gramme's own project for its scripts, which must not reach the npm of the new project.
     const inherited = Object.entries(process.env).filter(([name]) => !/^(npm_|NODE_TEST_CONTEXT)/.test(name));
     this.env = { ...Object.fromEntries(inherited), PATH: programs };
@@ -116,7 +120,7 @@ export class Project {
       assert.match(log, /Ready to accept connections/, log);
       assert.equal(script(code), answer);
       // Acknowledged writes are in the journal after 50 ms.
-      if (signal === 'SIGKILL') await new Promise((resolve) => setTimeout(resolve, 100));
+      if (signal === 'SIGKILL') await sleep(100);
       server.kill(signal);
       await ended;
       process.off('exit', kill);

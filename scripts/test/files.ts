@@ -44,10 +44,9 @@ export function readTestFile(file: string): TestFile {
 }
 
 export function testFiles(): TestFile[] {
-  const below = (directory: string) =>
-    (fs.readdirSync(directory, { recursive: true }) as string[]).map((file) => path.join(directory, file)).sort();
-  const all = ['src', 'compat-tests', 'scripts'].flatMap(below);
-  return all.filter((file) => file.endsWith('.test.ts')).map(readTestFile);
+  return ['src', 'compat-tests', 'scripts']
+    .flatMap((folder) => fs.globSync(`${folder}/**/*.test.ts`).sort())
+    .map(readTestFile);
 }
 
 export const hasProperties = ({ text }: TestFile) => text.includes("from 'fast-check'");

@@ -12,7 +12,7 @@ function run(body: string, first = ['left-open.ts']) {
     const file = join(directory, 'one.test.mjs');
     writeFileSync(file, `import net from 'node:net'; import { test } from 'node:test'; test('one', () => ${body});`);
     const imports = first.map((name) => `--import=${new URL(name, import.meta.url)}`);
-    const args = ['--import', 'tsx', ...imports, '--test', file];
+    const args = [...imports, '--test', file];
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined, TEST_CLOSING_MS: '500' };
     return spawnSync(process.execPath, args, { env, encoding: 'utf8', timeout: 300_000 });
   } finally {

@@ -14,7 +14,7 @@ test('an error that arrives as text gets its class back', () => {
 
 test('each error in the source has the class that its code calls for', () => {
   const root = path.dirname(import.meta.dirname);
-  const files = (fs.readdirSync(root, { recursive: true }) as string[]).filter((file) => file.endsWith('.ts'));
+  const files = fs.globSync('**/*.ts', { cwd: root });
   let checked = 0;
   for (const file of files) {
     const text = fs.readFileSync(path.join(root, file), 'utf8');

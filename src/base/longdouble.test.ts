@@ -4,7 +4,7 @@
  * whose `long double` has the 64-bit mantissa that replicas must agree on. To add a line, ask Redis, not this code.
  */
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { test } from 'node:test';
 import * as fc from 'fast-check';
 import {
@@ -111,7 +111,7 @@ test('sums of thousands of digits', () => {
   for (const [a, b, digits, sha1] of LONG) {
     const text = sum(a, b);
     assert.equal(text.length, digits);
-    assert.equal(createHash('sha1').update(text).digest('hex'), sha1, `${a} + ${b}`);
+    assert.equal(hash('sha1', text), sha1, `${a} + ${b}`);
     assert.ok(!isInfinite(parse(text)));
   }
 });

@@ -9,7 +9,6 @@ import { randomBytes } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
 import { BUS_PORT_OFFSET } from '../base/limits.ts';
 import { asBytes, asText, parseArguments, quoteWord, SECRET, type Setting } from '../config/config.ts';
 import { ALLOCATOR_SETTINGS } from '../platform/os/allocator.ts';
@@ -60,7 +59,7 @@ interface LocalNode extends Place {
   logFrom: number;
 }
 
-const SERVER = fileURLToPath(new URL('../../bin/gramme-server', import.meta.url));
+const SERVER = path.join(import.meta.dirname, '../../bin/gramme-server');
 
 /** Returns the cluster's secret. It is kept with the data, so that the same cluster can be started again. */
 function secretIn(directory: string): string {

@@ -250,6 +250,6 @@ export class Comeback {
   }
 
   private save(changes: { isRunning?: boolean; isUncompared?: boolean }): void {
-    this.cluster.membership.storage.inTurn('the identity', () => this.deps.store.changeIdentity(changes));
+    this.cluster.membership.storage.queue('the identity', () => this.deps.store.changeIdentity(changes));
   }
 }

@@ -119,7 +119,7 @@ export class OutdatedFiles {
       const all = [...peers.byId.values(), ...otherSites.voters().map(({ peer }) => peer)];
       for (const { link } of all) send(link, [[self, demand]]);
     };
-    membership.storage.inTurn('the identity', () =>
+    membership.storage.queue('the identity', () =>
       write().catch((error) => {
         // The save stays due, together with its raise of the watermark.
         this.failedSaves++;

@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 /** The decisions of `connect` that need no server. `compat-tests/connect` has the rest. */
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { test } from 'node:test';
 import { COMMANDS } from '../commands/index.ts';
 import { readHosts } from './addresses.ts';
@@ -55,7 +55,7 @@ test("the commands that are sent again agree with the server's table", () => {
 test('only a program that has logged in gets its scripts kept, and a script in use outlasts idle ones', () => {
   const [scripts, queue, admission] = [new Scripts(), new RequestQueue(), { isAdmitted: false }];
   const reader = new RequestReader(queue, scripts, {} as CircuitOptions, admission);
-  const sha = (text: string) => createHash('sha1').update(text).digest('hex');
+  const sha = (text: string) => hash('sha1', text);
   for (const text of ['refused', 'accepted']) reader.read(encode(['EVAL', text, '0']));
   const [refused, accepted] = queue.all();
   refused.onReply!(Buffer.from('-NOAUTH\r\n'), 0);

@@ -3,7 +3,7 @@
  * ioredis declares, because a project gets the newest ioredis of our range.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { type ChainableCommander, type Command, Redis } from 'ioredis';
 import { readHosts, refuseOtherWays } from './addresses.ts';
 import { CircuitConnector, connectors, type Options } from './connector.ts';
@@ -152,10 +152,7 @@ class GrammeRedis extends Base {
   override defineCommand(name: string, definition: Parameters<Redis['defineCommand']>[1]): void {
     super.defineCommand(name, definition);
     const text = Buffer.from(definition.lua);
-    if (definition.readOnly)
-      this.grammeConnector.readOnlyScripts
-        .add(text.toString('latin1'))
-        .add(createHash('sha1').update(text).digest('hex'));
+    if (definition.readOnly) this.grammeConnector.readOnlyScripts.add(text.toString('latin1')).add(hash('sha1', text));
     if (this.options.enableAutoPipelining) quieten(this, [name, `${name}Buffer`]);
   }
 

@@ -1,5 +1,5 @@
 /** One ACL user, with its passwords and permissions, and the rules that change them. `users.ts` keeps all users. */
-import { createHash, timingSafeEqual } from 'node:crypto';
+import { hash, timingSafeEqual } from 'node:crypto';
 import { BadRule, type Selector } from './acl-rules.ts';
 
 /** A user's permissions. An action is allowed if at least one selector allows it. */
@@ -19,7 +19,7 @@ const RULE_BYTES = 100;
 const TEXT_COPIES = 3;
 
 function sha256(password: string): string {
-  return createHash('sha256').update(password, 'latin1').digest('hex');
+  return hash('sha256', Buffer.from(password, 'latin1'));
 }
 
 export class User implements Rights {

@@ -11,8 +11,8 @@ import { vectorLibraryLoader } from '../platform/vectors/library.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { PausableTime } from '../ports/pausable-time.ts';
-import { ready, type Serving, serve } from '../serve.ts';
 import type { GrammeServer } from '../server/server.ts';
+import { ready, type Serving, serve } from '../startup/serve.ts';
 import { NodeTransport } from './node-transport.ts';
 
 /** Wraps an engine for one run of a node. Once the node is killed, its calls have no effect and never resolve. */

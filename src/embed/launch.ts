@@ -1,7 +1,7 @@
 /** Implements `start()`, which runs one server inside the current process. */
 
 import { hasPeers } from '../config/cluster-directives.ts';
-import { engineOf } from '../serve.ts';
+import { engineOf } from '../startup/serve.ts';
 import type { Directives, RunningServer } from './api.ts';
 import { configOf, hostOf, logOf, urlOf } from './directives.ts';
 import { HeldPorts } from './held-ports.ts';

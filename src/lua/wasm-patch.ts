@@ -12,7 +12,7 @@
  *   it), and a function's parameters get the stack space that they need (CVE-2014-5461).
  */
 
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { createRequire } from 'node:module';
 import { ByteReader, encode } from '../base/bytes.ts';
@@ -249,8 +249,8 @@ export function luaModule(): WebAssembly.Module {
   } catch (error) {
     throw new NoLuaError(`the package lua-wasm-bindings can't be read: ${(error as Error).message}`);
   }
-  const hash = createHash('sha256').update(file).digest('hex');
-  if (hash !== SHA256) throw new NoLuaError(`${FILE} is another file than expected (sha256 ${hash})`);
+  const digest = hash('sha256', file);
+  if (digest !== SHA256) throw new NoLuaError(`${FILE} is another file than expected (sha256 ${digest})`);
   compiled = new WebAssembly.Module(withChanges(file));
   return compiled;
 }

@@ -6,7 +6,7 @@
  * bus therefore never affects routing, readiness or failure detection within the site. There is no failure detector
  * here: a remote node counts as healthy until its link closes.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { Bus } from '../cluster/bus/bus.ts';
 import type { Secrets } from '../cluster/bus/credentials.ts';
 import { SITE_BUS } from '../cluster/bus/handshake.ts';
@@ -66,7 +66,7 @@ export class SiteBus {
     this.address = new OwnAddress(options.address, options.seeds);
     // A node restored from a backup has the original's node id. The actor makes its name differ, so that the copy does
     // not displace the original's links.
-    const name = createHash('sha1').update(`${nodeId} ${actor}`).digest('hex');
+    const name = hash('sha1', `${nodeId} ${actor}`);
     const bus = (this.bus = new Bus({
       ...deps,
       hello: (local) => ({ nodeId: name, clusterId: SITE_BUS, generation, ...this.address.at(local) }),

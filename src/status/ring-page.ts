@@ -8,7 +8,7 @@
  * content. So all HTML is generated in one place, which escapes all external data. The page loads no other resources,
  * and its Content-Security-Policy forbids everything that is not part of the page.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import type { GroupStatus } from '../cluster/group-status.ts';
 import { type DiskRoom, diskRoomOf } from '../commands/admin/vitals.ts';
 import { groupsOf } from '../commands/cluster/groups.ts';
@@ -310,7 +310,7 @@ th,td{text-align:left;padding:.3rem .6rem;border-bottom:1px solid #8884}
 #stale{position:fixed;top:0;left:0;right:0;margin:0;padding:.3rem;text-align:center;background:#b3261e;color:#fff}
 ${RING_STYLE}`;
 
-const hashOf = (text: string) => `'sha256-${createHash('sha256').update(text).digest('base64')}'`;
+const hashOf = (text: string) => `'sha256-${hash('sha256', text, 'base64')}'`;
 
 /** Allows only the page's own style and script, and requests to its own address. */
 const POLICY = [

@@ -6,7 +6,7 @@
  * be read in any order.
  */
 
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { keyTooLarge } from '../base/errors.ts';
 import { RANGE_PAGE_ROWS } from '../base/limits.ts';
 import { tunable } from '../base/tunable.ts';
@@ -14,7 +14,7 @@ import { itemsShown, orNone } from '../crdt/collections/field-expiry.ts';
 import { STRING, ZSET } from '../crdt/core/kinds.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
 import { partitionRange } from '../merkle/tree.ts';
-import type { Timers } from '../ports/clock.ts';
+import { sleep, type Timers } from '../ports/clock.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { readRange } from './disk/pages.ts';
 import { decodeObject, leafSummaryOfRow, readEntries } from './disk/rows.ts';
@@ -29,7 +29,7 @@ const SLICE_KEYS = tunable('digest-slice-keys', 2000, 1);
 
 function hashOf(parts: (string | number)[]): Buffer {
   const text = parts.map((p) => `${String(p).length}:${p}`).join('');
-  return createHash('sha1').update(text, 'latin1').digest();
+  return hash('sha1', Buffer.from(text, 'latin1'), 'buffer');
 }
 
 /** Hashes what clients can read of a key, in an order that is the same on every node. */
@@ -83,7 +83,7 @@ async function sumUp(store: Store, timers: Timers, partitions: readonly number[]
       await addPartition(store, digest, i, store.keys.databasesByNumber[i], p);
     if (!SLICE_KEYS.isReachedBy(digest.keys - keysAtPause)) continue;
     keysAtPause = digest.keys;
-    await new Promise<void>((resolve) => timers.after(1, resolve));
+    await sleep(timers, 1);
   }
   return digest.sum.toString('hex');
 }

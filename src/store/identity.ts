@@ -5,7 +5,7 @@
  * its own, so that nothing done to the copy reaches the original. That ID is derived from the original's, so all nodes
  * restored from one cluster form one cluster again.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { GrammeError } from '../base/errors.ts';
 import { ACTOR_BYTES, actorNumber } from '../causality/actors.ts';
 import { hlcOfMs } from '../causality/clock.ts';
@@ -126,7 +126,7 @@ export async function openIdentity(
     // Other nodes may hold writes that the original node made after the backup. New writes must not reuse their dots.
     identity.actor = hex(ACTOR_BYTES);
     identity.origins = [identity.clusterId, ...identity.origins].slice(0, MAX_ORIGINS);
-    identity.clusterId = createHash('sha256').update(`copy of ${identity.clusterId}`).digest('hex').slice(0, 16);
+    identity.clusterId = hash('sha256', `copy of ${identity.clusterId}`).slice(0, 16);
     identity.founded++;
     identity.isUncompared = true;
     identity.seeds = seeds ?? '';

@@ -18,7 +18,7 @@ import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
 import type { NodeTime } from '../causality/node-time.ts';
 import { NONE } from '../crdt/core/kinds.ts';
-import type { Timers } from '../ports/clock.ts';
+import { sleep, type Timers } from '../ports/clock.ts';
 import { changeRows, type Engine, isDiskFull, type RowName } from '../ports/engine.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import { KeyMove } from '../ring/key-move.ts';
@@ -199,7 +199,7 @@ export class Regrouper {
   }
 
   private async pause(): Promise<void> {
-    await new Promise<void>((resolve) => this.timers.after(POLL_MS, resolve));
+    await sleep(this.timers, POLL_MS);
     this.expectRunning();
   }
 

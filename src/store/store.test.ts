@@ -17,6 +17,7 @@ import { hashField } from '../crdt/collections/hash.ts';
 import { HASH, REGISTER } from '../crdt/core/kinds.ts';
 import { decodeState, encodeState } from '../crdt/state/encoding.ts';
 import { KeyState } from '../crdt/state/state.ts';
+import { sleep } from '../ports/clock.ts';
 import type { RowBatch } from '../ports/engine.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOfPosition } from '../ring/position.ts';
@@ -658,7 +659,7 @@ longTest('whoever drains the journal does not wait for a checkpoint that gives w
   const engine = new MemoryEngine();
   const { writeRows } = engine;
   engine.writeRows = async (batch) => {
-    await new Promise<void>((resolve) => time.after(10, resolve));
+    await sleep(time, 10);
     return writeRows.call(engine, batch);
   };
   const store = await open(engine, time);

@@ -24,7 +24,7 @@ import { ACTOR_BYTES, actorHex } from '../causality/actors.ts';
 import { HybridClock, hlcOfMs } from '../causality/clock.ts';
 import { NodeTime } from '../causality/node-time.ts';
 import { TokenMint } from '../causality/token.ts';
-import type { BasicPorts, Timer } from '../ports/clock.ts';
+import { type BasicPorts, sleep, type Timer } from '../ports/clock.ts';
 import { changeRows, type Engine, type SyncPolicy } from '../ports/engine.ts';
 import type { KeyGroups } from '../ring/key-groups.ts';
 import { DataLoss } from './data-loss.ts';
@@ -455,7 +455,7 @@ export class Store {
   /** Resolves when the store is not overloaded, or after `ms`. Work that adds keys in bulk waits for this. */
   async whenNotOverloaded(ms: number): Promise<void> {
     for (let waited = 0; waited < ms && this.isOverloaded(); waited += UPKEEP_MS)
-      await new Promise<void>((resolve) => this.options.timers.after(UPKEEP_MS, resolve));
+      await sleep(this.options.timers, UPKEEP_MS);
   }
 
   /**

@@ -8,7 +8,7 @@ import { breaks } from '../base/planted-bugs.ts';
 import { ACTOR_BYTES } from '../causality/actors.ts';
 import { COUNTS_PER_MS, type HybridClock, hlcOfMs, msOfHlc } from '../causality/clock.ts';
 import type { NodeTime } from '../causality/node-time.ts';
-import type { BasicPorts } from '../ports/clock.ts';
+import { type BasicPorts, sleep } from '../ports/clock.ts';
 import { type Engine, isDiskFull } from '../ports/engine.ts';
 import { actorOf, type Identity } from './identity.ts';
 import type { WritableKeyspace } from './write/writable-keyspace.ts';
@@ -70,7 +70,7 @@ export class Timestamping {
     const { time, timers } = this.deps;
     const ms = msOfHlc(this.clockLease) - time.now();
     // A lease that ends much later comes from a clock that was ahead, and no short wait would reach its end.
-    if (ms > 0 && ms <= 2 * CLOCK_LEASE_MS) await new Promise<void>((resolve) => timers.after(ms, resolve));
+    if (ms > 0 && ms <= 2 * CLOCK_LEASE_MS) await sleep(timers, ms);
   }
 
   /** The lowest timestamp that is neither behind the node's time nor below any flush floor. */

@@ -1,7 +1,7 @@
 // Binary values survive every client library unchanged.
 
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { tieredTest } from '../../../src/sim/effort.ts';
 import { clientCases } from './clients.ts';
@@ -14,7 +14,7 @@ onEveryServer('binary values', (target) => {
       try {
         const everyByte = Buffer.from(Array.from({ length: 256 }, (_, i) => i));
         const zipped = gzipSync('some text, '.repeat(1000));
-        const digest = createHash('sha512').update('x').digest();
+        const digest = hash('sha512', 'x', 'buffer');
         const large = Buffer.alloc(300_000, Buffer.from([0, 13, 10, 255, 42, 36]));
         const values = {
           everyByte,

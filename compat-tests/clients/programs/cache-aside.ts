@@ -20,11 +20,13 @@ interface Product {
 /** Reads a value through the cache. If many clients miss at once, one loads the value and the others wait for it. */
 class Cache {
   loads = 0;
+  private readonly client: Client;
+  private readonly source: (id: number) => Promise<Product>;
 
-  constructor(
-    private readonly client: Client,
-    private readonly source: (id: number) => Promise<Product>,
-  ) {}
+  constructor(client: Client, source: (id: number) => Promise<Product>) {
+    this.client = client;
+    this.source = source;
+  }
 
   async product(id: number): Promise<Product> {
     const key = `product:${id}`;

@@ -8,8 +8,11 @@ import { onEveryServer } from './targets.ts';
 class Flags {
   private known: string[] = [];
   private values = new Map<string, boolean>();
+  private readonly client: Client;
 
-  constructor(private readonly client: Client) {}
+  constructor(client: Client) {
+    this.client = client;
+  }
 
   async discover(): Promise<void> {
     this.known = await this.client.scan('flag:*');

@@ -64,8 +64,11 @@ async function startApp(target: Target) {
 /** A browser that remembers its cookie. */
 class Browser {
   cookie = '';
+  private readonly url: string;
 
-  constructor(private readonly url: string) {}
+  constructor(url: string) {
+    this.url = url;
+  }
 
   async send(method: 'GET' | 'POST', path: string, body?: unknown): Promise<{ status: number; body: unknown }> {
     const response = await fetch(this.url + path, {

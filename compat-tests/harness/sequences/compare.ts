@@ -45,8 +45,11 @@ export function liveReference(server: Target): Reference {
 /** Remembers which entries of the list have matched. */
 export class KeptList {
   private readonly used = new Set<KeptDifference>();
+  private readonly entries: readonly KeptDifference[];
 
-  constructor(private readonly entries: readonly KeptDifference[]) {}
+  constructor(entries: readonly KeptDifference[]) {
+    this.entries = entries;
+  }
 
   reasonFor(difference: Difference): string | undefined {
     let reason: string | undefined;

@@ -2,7 +2,7 @@
 // depend on the time of the recording.
 
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
+import * as path from 'node:path';
 import type { Reference } from './compare.ts';
 import { type Protocol, play, type Target } from './play.ts';
 import type { Family } from './sequence.ts';
@@ -14,10 +14,10 @@ interface Recording {
 
 export const NOT_RECORDED = '<not recorded: run npm run compat -- --record>';
 
-const FOLDER = fileURLToPath(new URL('../../redis/recorded/', import.meta.url));
+const FOLDER = path.join(import.meta.dirname, '../../redis/recorded');
 
 function fileOf(family: string, protocol: Protocol): string {
-  return `${FOLDER}${family}.${protocol}.json`;
+  return `${FOLDER}/${family}.${protocol}.json`;
 }
 
 export function recordedReference(): Reference {

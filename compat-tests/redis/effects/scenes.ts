@@ -1,7 +1,7 @@
 // The trials that need more than one command line on one state: blocked commands that are served later, commands on
 // whole databases, scripts, transactions, and keys in rarer conditions.
 
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import type { Sequence } from '../../harness/sequences/sequence.ts';
 import { observed, type Trial } from './observe.ts';
 
@@ -24,7 +24,7 @@ const IN_DATABASE_1 = 'SELECT 1; SET k 1; SELECT 0';
 
 const READ = "return redis.call('get', KEYS[1])";
 const WRITE = "return redis.call('set', KEYS[1], 1)";
-const shaOf = (script: string) => createHash('sha1').update(script).digest('hex');
+const shaOf = (script: string) => hash('sha1', script);
 const LIBRARY = [
   '#!lua name=effects',
   `redis.register_function{function_name='read', callback=function(KEYS) ${READ} end, flags={'no-writes'}}`,

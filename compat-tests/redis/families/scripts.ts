@@ -1,12 +1,12 @@
 // EVAL, EVALSHA and SCRIPT: arguments of scripts, commands that they may run, and their errors. The language itself is
 // compared in lua.test.ts.
 
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { commandEntry, described } from '../../harness/sequences/described.ts';
 import { about, anyPositive, each, fieldsKept, helpText, sorted } from '../../harness/sequences/normalise.ts';
 import { type Family, on, sequence, step } from '../../harness/sequences/sequence.ts';
 
-const sha = (script: string) => createHash('sha1').update(script).digest('hex');
+const sha = (script: string) => hash('sha1', script);
 const evaluate = (script: string, ...rest: string[]): string[] => ['EVAL', script, ...rest];
 const alone = (script: string): string[] => evaluate(script, '0');
 

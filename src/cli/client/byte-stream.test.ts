@@ -1,6 +1,8 @@
 // @isolation shared @quick
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { ByteStream } from './byte-stream.ts';
 
 const bytes = (n: number) => Buffer.alloc(n, 1);
@@ -19,7 +21,7 @@ test('bytes that come later are neither lost nor read twice', async () => {
   async function* chunks() {
     for (let i = 0; i < 20; i++) {
       yield Buffer.alloc(100, i);
-      if (i % 3 === 0) await new Promise((resolve) => setTimeout(resolve, 40));
+      if (i % 3 === 0) await sleep(40);
     }
   }
   const stream = new ByteStream(chunks());
@@ -31,7 +33,7 @@ test('bytes that come later are neither lost nor read twice', async () => {
 test('a failure of the stream is thrown to the read that needs more bytes', async () => {
   async function* chunks() {
     yield bytes(10);
-    await new Promise((resolve) => setTimeout(resolve, 30));
+    await sleep(30);
     throw new Error('the link is gone');
   }
   const stream = new ByteStream(chunks());

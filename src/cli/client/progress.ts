@@ -5,8 +5,8 @@ import { printProgress } from './node-options.ts';
 const SHOW_MS = 1000;
 const LOG_MS = 10_000;
 
-/** Shows the text whenever it has changed, until the returned function is called. */
-export function showProgress(textOf: () => string): () => void {
+/** Shows the text whenever it has changed, until the result is disposed of. */
+export function showProgress(textOf: () => string): Disposable {
   const { isTTY } = process.stderr;
   let shown = '';
   const show = () => {
@@ -17,9 +17,11 @@ export function showProgress(textOf: () => string): () => void {
     else printProgress(text);
   };
   const timer = setInterval(show, isTTY ? SHOW_MS : LOG_MS);
-  return () => {
-    clearInterval(timer);
-    if (isTTY && shown !== '') process.stderr.write('\r\x1b[K');
-    shown = '';
+  return {
+    [Symbol.dispose]() {
+      clearInterval(timer);
+      if (isTTY && shown !== '') process.stderr.write('\r\x1b[K');
+      shown = '';
+    },
   };
 }

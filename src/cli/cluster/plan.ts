@@ -1,7 +1,6 @@
 /** `gramme plan|commit|leave|repair`: the commands that change the ring or repair its replicas. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { SingleBar } from 'cli-progress';
 import { pushAll } from '../../base/lists.ts';
 import { shortId } from '../../status/health.ts';
 import type { ToolConnection } from '../client/connection.ts';
@@ -18,6 +17,7 @@ import {
   type Target,
   withNode,
 } from '../client/node-options.ts';
+import { showProgress } from '../client/progress.ts';
 import { clusterStatus } from './status.ts';
 import type { WaitOptions } from './wait-options.ts';
 
@@ -54,8 +54,9 @@ export async function plan(target: Target & { remove?: string[] }): Promise<void
 async function awaitTransfers(node: ToolConnection, options: WaitOptions): Promise<Record<string, unknown>> {
   const started = Date.now();
   const limit = (options.timeout ?? 0) * 1000;
-  let bar: SingleBar | null = null;
   let most = 0;
+  let progress = '';
+  using _progress = options.json ? null : showProgress(() => progress);
   for (;;) {
     const ring = pairs(await node.call('DYNAMO', 'RING'));
     const info = infoFields(String(await node.call('INFO', 'dynamo')));
@@ -65,19 +66,9 @@ async function awaitTransfers(node: ToolConnection, options: WaitOptions): Promi
     // A key group lies in one partition, which may have been counted already.
     const open = Math.max(moving + strays, groups);
     const seconds = (Date.now() - started) / 1000;
-    if (open > most) {
-      most = open;
-      if (bar === null && process.stdout.isTTY && !options.json) {
-        bar = new SingleBar({
-          format: '{bar} {value} of {total} partitions in place, {seconds} s',
-          hideCursor: true,
-        });
-        bar.start(most, 0, { seconds: 0 });
-      } else bar?.setTotal(most);
-    }
-    bar?.update(most - open, { seconds: Math.round(seconds) });
+    most = Math.max(most, open);
+    progress = `${most - open} of ${most} partitions in place, ${Math.round(seconds)} s`;
     if (open === 0 || options.wait === false || (limit > 0 && seconds * 1000 > limit)) {
-      bar?.stop();
       if (open > 0 && options.wait !== false)
         throw new Error(
           `${open} partitions are still in transfer after ${Math.round(seconds)} s; the transfer goes on`,

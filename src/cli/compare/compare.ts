@@ -205,14 +205,14 @@ export async function compare(from: string, to: string, options: CompareOptions)
   });
   const began = performance.now();
   const sides = [new Side(), new Side()];
-  let endProgress = () => {};
   try {
     for (const [i, side] of sides.entries()) await side.connect(await readableAt(addresses[i]));
     const match = options.match === undefined ? undefined : Buffer.from(options.match).latin1Slice();
     const comparison = new Comparison(sides, { ...options, match });
-    endProgress = showProgress(() => `${comparison.keys} keys, ${comparison.differences} differences so far`);
-    await comparison.run();
-    endProgress();
+    {
+      using _progress = showProgress(() => `${comparison.keys} keys, ${comparison.differences} differences so far`);
+      await comparison.run();
+    }
     const { keys, differences, listed } = comparison;
     const seconds = ((performance.now() - began) / 1000).toFixed(1);
     const list = listed.map(({ title: _, name, ...rest }) => ({ ...rest, name: textOf(name) }));
@@ -220,7 +220,6 @@ export async function compare(from: string, to: string, options: CompareOptions)
     else print({}, { keys, differences, seconds });
     return differences === 0 ? 0 : 1;
   } finally {
-    endProgress();
     for (const side of sides) side.close();
   }
 }

@@ -6,7 +6,6 @@ import * as fs from 'node:fs';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { createRequire } from 'node:module';
 import * as path from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { RING_STYLE } from '../../status/ring-svg.ts';
 import { Access } from './access.ts';
 
@@ -23,7 +22,7 @@ const LAST_PORT = 8619;
 const MAX_QUESTION_BYTES = 16 * 1024 * 1024;
 
 /** The directories of the page's own files and of the chart library. */
-const PAGE = fileURLToPath(new URL('../console/page/', import.meta.url));
+const PAGE = path.join(import.meta.dirname, '../console/page');
 const CHARTS = path.dirname(createRequire(import.meta.url).resolve('uplot'));
 const FILES: Readonly<Record<string, string>> = {
   'uPlot.js': path.join(CHARTS, 'uPlot.esm.js'),

@@ -5,7 +5,7 @@
  * Keys and values are binary strings with one character per byte, both here and in the responses to the page.
  */
 
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { pushAll } from '../../base/lists.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { LENGTHS } from '../copy/large-values.ts';
@@ -48,7 +48,7 @@ export interface ItemPage {
 }
 
 /** Returns a short name for a value, by which the page refers to a value that it has not been given whole. */
-export const digestOf = (value: string) => createHash('sha256').update(value, 'latin1').digest('hex');
+export const digestOf = (value: string) => hash('sha256', Buffer.from(value, 'latin1'));
 
 /** Returns the type, expiry time and memory of the keys that the page shows. */
 export async function aboutKeys(nodes: Nodes, db: number, keys: string[]): Promise<(FoundKey | null)[]> {

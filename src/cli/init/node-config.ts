@@ -2,7 +2,7 @@
  * Writes the text of a node's `gramme.conf`. Its first block describes the node, and the rest is the same on all nodes.
  * A further node gets the rest from an existing file, so that it has the operator's edits too.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import * as path from 'node:path';
 import { formatAddress } from '../../base/address.ts';
 import { type Config, quoteWord } from '../../config/config.ts';
@@ -99,7 +99,7 @@ ${MINIMUMS.join('\n')}`;
 
 function sharedBlocks(choices: Choices, secrets: Secrets, localFolder: string | null): string[] {
   const { hosts, cacheSize, groups } = choices;
-  const hash = (password: string) => createHash('sha256').update(password).digest('hex');
+  const digestOf = (password: string) => hash('sha256', password);
   const groupLine = (group: string) => `linearizable-keys ${group.split(' ').map(quoteWord).join(' ')}`;
   return [
     `# Clients and nodes connect only with TLS. Clients need a password, but no certificate.
@@ -115,8 +115,8 @@ cluster-secret ${secrets.cluster}`,
     growthBlock(hosts, localFolder),
     `# ops is for you and the gramme tool, and app is for your programs. These are the hashes of their passwords.
 user default off
-user ops on #${hash(secrets.ops)} ~* &* +@all
-user app on #${hash(secrets.app)} ~* &* +@all -@admin +client|list +role -flushall -flushdb`,
+user ops on #${digestOf(secrets.ops)} ~* &* +@all
+user app on #${digestOf(secrets.app)} ~* &* +@all -@admin +client|list +role -flushall -flushdb`,
     `# Every node also acts as a Sentinel. With up to three nodes, one of them runs all commands and is the master.
 sentinel-master-name ${MASTER_NAME}
 sentinel-port ${PORTS.sentinel}

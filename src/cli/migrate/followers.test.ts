@@ -33,6 +33,6 @@ longTest('a signal just after the end leaves the tool time to print its result',
     await new Followers([]).run();
     process.kill(process.pid, 'SIGINT');
     setImmediate(() => console.log('the result'));`;
-  const args = ['--import', 'tsx', '--input-type=module', '-e', program];
+  const args = ['--input-type=module', '-e', program];
   assert.deepEqual(await promisify(execFile)(process.execPath, args), { stdout: 'the result\n', stderr: '' });
 });

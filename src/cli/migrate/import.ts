@@ -134,8 +134,10 @@ async function withTargetWriter(
     targetWriter.omissions.allowed = options.allowMissing ?? [];
     targetWriter.pipeline.limits = await limitsOf(node);
     const evictions = await watchEvictions(node, options);
-    const end = showProgress(() => progressOf(targetWriter) + (followers?.hasFallenBehind ? ', behind' : ''));
-    await give(targetWriter).finally(end);
+    {
+      using _progress = showProgress(() => progressOf(targetWriter) + (followers?.hasFallenBehind ? ', behind' : ''));
+      await give(targetWriter);
+    }
     await targetWriter.pipeline.idle();
     const evicted = await evictions();
     if (evicted !== null) targetWriter.reportFailure('the target', evicted);

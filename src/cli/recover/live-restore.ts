@@ -152,7 +152,7 @@ export async function restoreLive(
     const { node, databases } = await openTarget(options);
     const targetWriter = new TargetWriter(node, options.replace === true, null);
     targetWriter.keeps = options.keep;
-    const endProgress = showProgress(() => `${targetWriter.keys} keys so far`);
+    using _progress = showProgress(() => `${targetWriter.keys} keys so far`);
     try {
       targetWriter.pipeline.limits = await limitsOf(node);
       targetWriter.wholeBytes = wholeBytes ?? targetWriter.wholeBytes;
@@ -180,7 +180,6 @@ export async function restoreLive(
       if (targetWriter.keys === 0) throw error;
       throw new Error(`the restore ended after ${targetWriter.keys} keys: ${(error as Error).message}`);
     } finally {
-      endProgress();
       node.close();
     }
   });

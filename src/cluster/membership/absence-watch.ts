@@ -157,7 +157,7 @@ export class AbsenceWatch {
 
   private saveAbsences(): void {
     const bytes = this.expulsion.bytes();
-    this.membership.storage.inTurn("the members' downtime counters", () =>
+    this.membership.storage.queue("the members' downtime counters", () =>
       this.deps.store.engine.setMeta('absences', bytes),
     );
   }

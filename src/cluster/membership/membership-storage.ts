@@ -5,6 +5,7 @@
  */
 
 import { ByteReader } from '../../base/bytes.ts';
+import { Turns } from '../../base/turns.ts';
 import type { AddressBook } from '../discovery/address-book.ts';
 import { seedsText } from '../discovery/seeds.ts';
 import type { Expulsion } from './expulsion.ts';
@@ -27,7 +28,7 @@ interface MembershipView {
 export class MembershipStorage {
   private readonly deps: MembershipDeps;
   private readonly membership: MembershipView;
-  private saving: Promise<void> = Promise.resolve();
+  private readonly turns = new Turns();
 
   constructor(deps: MembershipDeps, membership: MembershipView) {
     this.deps = deps;
@@ -91,15 +92,13 @@ export class MembershipStorage {
    * Queues a write behind all earlier ones, and logs a warning if it fails.
    * @param what The name of the saved value, for the warning.
    */
-  inTurn(what: string, write: () => Promise<void>): void {
-    this.saving = this.saving
-      .then(write)
-      .catch((error) => this.deps.log.warn({ error: String(error) }, `${what} could not be saved`));
+  queue(what: string, write: () => Promise<void>): void {
+    this.turns.run(write).catch((error) => this.deps.log.warn({ error: String(error) }, `${what} could not be saved`));
   }
 
   save(): void {
     const { engine } = this.deps.store;
-    this.inTurn('the layout', async () => {
+    this.queue('the layout', async () => {
       const { ring, regained } = this.membership;
       // With the former ring on disk, a node that restarts finds out again which partitions it must fetch.
       if (regained.size === 0) await engine.setMeta('ring', ring.layout === null ? Buffer.alloc(0) : ring.bytes());
@@ -110,6 +109,6 @@ export class MembershipStorage {
 
   /** Resolves when all writes queued so far have finished. A failed write is logged and does not reject. */
   saved(): Promise<void> {
-    return this.saving;
+    return this.turns.last;
   }
 }

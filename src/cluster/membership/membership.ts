@@ -276,7 +276,7 @@ export class Membership {
     const before = this.ring.members;
     if (this.ring.layout === null) {
       const { store, clock } = this.deps;
-      this.storage.inTurn('the identity', () => store.changeIdentity({}));
+      this.storage.queue('the identity', () => store.changeIdentity({}));
       store.identity.founded = clock.now();
     }
     this.ring.advance(layout, n);

@@ -11,7 +11,7 @@ import { after, test } from 'node:test';
 import { ByteReader } from '../../base/bytes.ts';
 import { systemClock, systemRandom, systemTimers } from '../../platform/os/system.ts';
 import { SqliteEngine } from '../../platform/sqlite/engine.ts';
-import type { Clock, Random, Timers } from '../../ports/clock.ts';
+import { type Clock, type Random, sleep, type Timers } from '../../ports/clock.ts';
 import type { Engine, HintRow } from '../../ports/engine.ts';
 import { withLimits } from '../../sim/faults/limits.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
@@ -264,7 +264,7 @@ test('a stop waits for what is being written, and writes the rest', async () => 
   const { engine, hints, place, rows, time } = await setUp();
   const put = engine.putHints.bind(engine);
   engine.putHints = async (list) => {
-    await new Promise<void>((resolve) => time.after(500, resolve));
+    await sleep(time, 500);
     await put(list);
   };
   hints.add('b', place('early'));

@@ -48,11 +48,10 @@ class World {
   readonly behind = new Set<string>();
   readonly deps: RouteDeps;
   readonly routes: Routes;
+  readonly partitions: number;
 
-  constructor(
-    members: number,
-    readonly partitions = 1024,
-  ) {
+  constructor(members: number, partitions = 1024) {
+    this.partitions = partitions;
     for (let i = 2; i <= members; i++) {
       const peer = new Peer(idOf(i));
       this.byId.set(peer.id, peer);

@@ -3,6 +3,7 @@
 import { errorFromText } from '../../base/error-codes.ts';
 import { NO_SUCH_KEY, ReplyError } from '../../base/errors.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
+import { sleep } from '../../ports/clock.ts';
 import { digestOf, digestOfValue } from '../../store/digest.ts';
 import { clusterOf } from '../cluster/ring-facts.ts';
 import { encodingOf } from '../collections/encodings.ts';
@@ -35,7 +36,7 @@ function debug(c: CommandContext): void {
   else if (name === 'sleep' && argv.argc === 3) {
     const seconds = Number.parseFloat(argv.str(2));
     const ms = seconds > 0 ? seconds * 1000 : 0;
-    c.defer(new Promise((resolve) => server.timers.after(ms, () => resolve((w) => w.ok()))));
+    c.defer(sleep(server.timers, ms).then(() => (w) => w.ok()));
   } else if (name === 'digest' && argv.argc <= 3) debugDigest(c);
   else if (name === 'digest-value' && argv.argc >= 3) digestValue(c);
   else if (name === 'object' && argv.argc >= 3) debugObject(c);

@@ -13,6 +13,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import { HEARTBEAT_MS } from '../../cluster/consensus/log.ts';
 import type { Planned } from '../../cluster/membership/layout-planner.ts';
 import { TYPE_NAMES } from '../../crdt/core/kinds.ts';
+import { sleep } from '../../ports/clock.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { formatPlan } from '../../ring/plan.ts';
@@ -116,7 +117,7 @@ async function explained(server: Server, cluster: Cluster | null, place: KeyPlac
   const first = atHomes(found);
   let agree = group === null ? areEqual(first) : doVotersAgree(first, first);
   for (let i = 0; group !== null && !agree && i < CATCH_UP_HEARTBEATS; i++) {
-    await new Promise<void>((resolve) => server.timers.after(HEARTBEAT_MS, resolve));
+    await sleep(server.timers, HEARTBEAT_MS);
     // A node that has not answered is not asked again, because each request would wait for its timeout.
     const silent = found.filter((h) => h.holding === null).map((h) => h.node);
     found = await holders(server, cluster, place, silent);

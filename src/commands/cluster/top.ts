@@ -5,6 +5,7 @@
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
+import { sleep } from '../../ports/clock.ts';
 import type { Server } from '../../services/context.ts';
 import { SizeWalk } from '../../services/stats/key-sizes.ts';
 import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../../services/stats/top-limits.ts';
@@ -23,7 +24,7 @@ function hot(c: CommandContext): Promise<Reply> {
   const { hotKeys, timers } = c.server;
   const [ms, rows] = [within(c, 3, 'milliseconds', 0, MAX_HOT_MS), within(c, 4, 'count', 1, MAX_ROWS)];
   const count = hotKeys.start({ durationMs: 0, sample: 1, slots: null, byDatabase: true });
-  return new Promise<void>((done) => timers.after(ms, done)).then(() => {
+  return sleep(timers, ms).then(() => {
     hotKeys.stop(count);
     const keys = count.keys.leaders(rows).map(([name, sums]) => {
       const colon = name.indexOf(':');

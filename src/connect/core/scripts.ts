@@ -3,7 +3,7 @@
  * SHA1 for as long as that connection lasts. So a later upstream connection gets the script's text again, in the way in
  * which the program has sent it: by `SCRIPT LOAD`, or by `EVAL` in place of its first `EVALSHA`.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 
 /** The most memory for scripts, in bytes. Beyond it the oldest are forgotten, unless they were used lately. */
 export const MAX_SCRIPT_BYTES = 8 * 1024 * 1024;
@@ -48,7 +48,7 @@ export class Scripts {
   }
 
   private hash(text: string): string {
-    const sha = createHash('sha1').update(text, 'latin1').digest('hex');
+    const sha = hash('sha1', Buffer.from(text, 'latin1'));
     this.shas.set(text, sha);
     this.texts.set(sha, text);
     return sha;

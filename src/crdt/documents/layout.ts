@@ -21,7 +21,7 @@
  * The `num` of an object member's item orders the object's members. It is the member's ordinal, or the timestamp at
  * which the member was added.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import type { Work } from '../../base/time-slices.ts';
 import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
 import { SLICE_BYTES } from '../../json/scanner.ts';
@@ -70,10 +70,7 @@ export function uniqueId(actor: number, timestamp: number): string {
 
 /** Returns a deterministic container id: every node that writes this text at this field gets the same id. */
 export function sharedId(field: string, text: string): string {
-  return createHash('sha256')
-    .update(field + text, 'latin1')
-    .digest()
-    .latin1Slice(0, ID_BYTES);
+  return hash('sha256', Buffer.from(field + text, 'latin1'), 'buffer').latin1Slice(0, ID_BYTES);
 }
 
 /** The first bytes of the id of a container that can be merged with concurrently created ones (see `twins.ts`). */

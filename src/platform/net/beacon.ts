@@ -4,7 +4,6 @@
  * alive. A node without links needs it too, because only the beacon can tell busy time from a freeze.
  */
 import * as path from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import {
   type Beacon,
@@ -19,7 +18,7 @@ import type { Log } from '../../ports/log.ts';
 import { BEACON_THREAD, type BeaconOrder, beaconClock } from './beacon-thread.ts';
 
 /** `.js` when compiled, `.ts` when a loader runs the sources. */
-const EXTENSION = path.extname(fileURLToPath(import.meta.url));
+const EXTENSION = path.extname(import.meta.filename);
 /** The thread ends when no node has used it for this long, in ms. Tests start one cluster after another. */
 const IDLE_THREAD_MS = 10_000;
 /** The thread allocates little, so a small young generation saves memory. */

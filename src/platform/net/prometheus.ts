@@ -1,11 +1,11 @@
-/** Implements `ports/metrics` with prom-client, and provides the page `/metrics` for Prometheus. */
-import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
+/** Implements `ports/metrics` with Prometheus's own library, and provides the page `/metrics` for Prometheus. */
+import { Counter, collectDefaultMetrics, Gauge, Registry } from '@prometheus-io/client';
 import type { Metrics, Sample } from '../../ports/metrics.ts';
 import type { Page } from '../../ports/pages.ts';
 
 export class PrometheusMetrics implements Metrics {
   private readonly registry = new Registry();
-  /** Functions that format histograms, because prom-client's histograms can't be filled with counts made elsewhere. */
+  /** Functions that format histograms, because the library's histograms can't be filled with counts made elsewhere. */
   private readonly writers: (() => string)[] = [];
 
   constructor() {

@@ -7,7 +7,7 @@
  * as expected, the ordinary `data` event is used.
  *
  * Writes go directly to the handle too. The stream's buffering helps only when the system does not accept all bytes at
- * once, which is rare. If Node's internals are not as expected, writes use the stream.
+ * once, which is rare. If Node's internals fail their trial (`direct-writes.ts`), writes use the stream.
  */
 
 import * as dns from 'node:dns/promises';
@@ -32,6 +32,7 @@ import {
   type Transport,
 } from '../../ports/transport.ts';
 import { connectToAny, handshakeOf, type OneAddress } from './any-address.ts';
+import { type Handle, handleOf, type StreamWrap, tryDirectWrites, type WriteRequest } from './direct-writes.ts';
 import { certificateFacts, clientTls } from './tls.ts';
 import { TlsAcceptor } from './tls-acceptor.ts';
 import { WriteBacklog } from './write-backlog.ts';
@@ -46,42 +47,13 @@ const CLOSED_EARLY = 'it closed the connection before TLS was set up; perhaps th
 /** The option that makes a socket read into the shared buffer. */
 type OnRead = { buffer: Uint8Array; callback: (bytes: number, buf: Uint8Array) => boolean };
 
-/** Node's internal object for a write. It can be used again if the write finished at once. */
-interface WriteRequest {
-  oncomplete: ((status: number) => void) | null;
-  /** Keeps the bytes from being garbage-collected. */
-  buffer: Buffer | null;
-}
-
-/** The parts of a socket's handle that we use. `writeBuffer` returns 0 or the number of an error. */
-interface Handle {
-  fd?: number;
-  writeBuffer?(request: WriteRequest, bytes: Buffer): number;
-  useUserBuffer?(buffer: Buffer): void;
-}
-
-interface StreamWrap {
-  WriteWrap: new () => WriteRequest;
-  /** Facts about the last write. */
-  streamBaseState: ArrayLike<number>;
-  kLastWriteWasAsync: number;
-}
-
-/** Node's internals for writing to a handle; null if they are not as expected. */
-function findStreamWrap(): StreamWrap | null {
-  try {
-    const wrap = (process as unknown as { binding(name: string): Partial<StreamWrap> }).binding('stream_wrap');
-    const { WriteWrap, streamBaseState, kLastWriteWasAsync } = wrap;
-    if (WriteWrap === undefined || streamBaseState === undefined || kLastWriteWasAsync === undefined) return null;
-    return { WriteWrap, streamBaseState, kLastWriteWasAsync };
-  } catch {
-    return null;
-  }
-}
-
 type WriteCallback = (error?: Error | null) => void;
 
-const streamWrap = findStreamWrap();
+/** Node's internals for direct writes, once their trial has passed. */
+let streamWrap: StreamWrap | null = null;
+let trial: Promise<unknown> | undefined;
+const whenTried = () => (trial ??= tryDirectWrites().then((wrap) => (streamWrap = wrap)));
+
 const TLS_PIECE_BYTES = 64 * 1024;
 
 class SocketConnection implements Connection {
@@ -158,8 +130,8 @@ class SocketConnection implements Connection {
     const { socket } = this;
     const symbols = Object.getOwnPropertySymbols(socket);
     const [buffer, callback] = ['kBuffer', 'kBufferCb'].map((name) => symbols.find((s) => s.description === name));
-    const { _handle } = socket as unknown as { _handle?: Handle | null };
-    if (buffer === undefined || callback === undefined || _handle?.useUserBuffer === undefined) return;
+    const handle = handleOf(socket);
+    if (buffer === undefined || callback === undefined || handle?.useUserBuffer === undefined) return;
     const onRead = (bytes: number): boolean => {
       // TLS passes on all that it has received, even after a pause. The stream keeps those bytes, and their order.
       if (socket.isPaused() || socket.readableLength > 0) socket.push(Buffer.copyBytesFrom(shared, 0, bytes));
@@ -167,13 +139,12 @@ class SocketConnection implements Connection {
       return !socket.isPaused();
     };
     Object.assign(socket, { [buffer]: shared, [callback]: onRead });
-    _handle.useUserBuffer(shared);
+    handle.useUserBuffer(shared);
   }
 
   /** From now on writes go to the socket's handle. */
   writeDirectly(): void {
-    const { _handle } = this.socket as unknown as { _handle?: Handle | null };
-    if (streamWrap !== null && _handle?.writeBuffer !== undefined) this.handle = _handle;
+    if (streamWrap !== null) this.handle = handleOf(this.socket);
   }
 
   write(buf: Buffer, start: number, end: number): boolean {
@@ -200,7 +171,7 @@ class SocketConnection implements Connection {
     } else {
       const { WriteWrap, streamBaseState, kLastWriteWasAsync } = streamWrap!;
       this.request ??= new WriteWrap();
-      const status = handle.writeBuffer!(this.request, bytes);
+      const status = handle.writeBuffer(this.request, bytes);
       if (status !== 0) {
         this.onWriteFailed(status);
         return true;
@@ -296,14 +267,14 @@ function endpoint(host: string | undefined, port: number | undefined): string {
 }
 
 function fdOf(socket: net.Socket): number {
-  return (socket as unknown as { _handle?: Handle | null })._handle?.fd ?? -1;
+  return handleOf(socket)?.fd ?? -1;
 }
 
 /** Moves the handle of an accepted socket into a new socket that reads into the shared buffer. */
 function acceptPlain(accepted: net.Socket, path: string | undefined, port: number, keepAlive: number): Connection {
   const remote = path !== undefined ? `${path}:0` : endpoint(accepted.remoteAddress, accepted.remotePort);
   const local = path !== undefined ? `${path}:0` : endpoint(accepted.localAddress, port);
-  const handle = (accepted as unknown as { _handle?: Handle | null })._handle;
+  const handle = handleOf(accepted);
   const connection = new SocketConnection(
     (onread) => {
       if (!handle) return accepted;
@@ -374,6 +345,7 @@ export class TcpTransport implements Transport {
   }
 
   async connect(options: ConnectOptions): Promise<Connection> {
+    await whenTried();
     const { host, port, timeoutMs } = options;
     const refusal = (why: string, code: 'IO' | 'CONFIG') =>
       new GrammeError(code, `can't connect to ${endpoint(host, port)}: ${why}`);
@@ -416,6 +388,7 @@ export class TcpTransport implements Transport {
   }
 
   async listen(options: ListenOptions, accept: (connection: Connection) => void): Promise<Listener> {
+    await whenTried();
     const { path, host } = options;
     if (path !== undefined && fs.existsSync(path) && fs.statSync(path).isSocket()) fs.rmSync(path);
     const port = () => (server.address() as Partial<net.AddressInfo> | null)?.port ?? 0;

@@ -4,8 +4,7 @@
  * As in Redis, certificates are checked against the CA, but not against a host name.
  */
 
-import * as constants from 'node:constants';
-import { createHash, X509Certificate } from 'node:crypto';
+import { constants, hash, X509Certificate } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import * as tls from 'node:tls';
@@ -24,7 +23,7 @@ const OFF = [
   constants.SSL_OP_NO_TLSv1,
   constants.SSL_OP_NO_TLSv1_1,
   constants.SSL_OP_NO_TLSv1_2,
-  (constants as unknown as { SSL_OP_NO_TLSv1_3?: number }).SSL_OP_NO_TLSv1_3 ?? 0,
+  constants.SSL_OP_NO_TLSv1_3,
 ];
 const DEFAULT_PROTOCOLS = 'TLSv1.2 TLSv1.3';
 
@@ -152,7 +151,7 @@ export function certificateFacts(o: TlsOptions): CertificateFacts {
     return {
       expiresAt: minOf(chain.map(({ validTo }) => Date.parse(validTo))),
       issuer: (chain[0].issuer ?? '').replace(/[\r\n]+/g, ', '),
-      digest: createHash('sha256').update(`${blocks} ${ca} ${o.protocols} ${ciphers}`).digest('hex'),
+      digest: hash('sha256', `${blocks} ${ca} ${o.protocols} ${ciphers}`),
     };
   });
 }

@@ -4,8 +4,10 @@
  * After a power cut the file may hold an earlier line, or none. So it suits only facts that stay true, such as how much
  * has been fsynced. All lines of one file must have the same length, so that each overwrites the previous one.
  */
+
 import * as fs from 'node:fs';
 import { crc32 } from 'node:zlib';
+import { Turns } from '../../base/turns.ts';
 import { nullIfMissing } from './loss-file.ts';
 
 const lineOf = (text: string) => `${text} ${crc32(text).toString(16).padStart(8, '0')}\n`;
@@ -13,7 +15,7 @@ const lineOf = (text: string) => `${text} ${crc32(text).toString(16).padStart(8,
 export class SideFile {
   private readonly file: string;
   private handle: fs.promises.FileHandle | null = null;
-  private latest: Promise<unknown> = Promise.resolve();
+  private readonly turns = new Turns();
 
   constructor(file: string) {
     this.file = file;
@@ -28,18 +30,20 @@ export class SideFile {
 
   /** Replaces the text, and returns true on success. A failure is harmless, since the old text is still true. */
   write(text: string): Promise<boolean> {
-    return this.inTurn(async () => {
-      const line = Buffer.from(lineOf(text));
-      if (this.handle === null) {
-        this.handle = await fs.promises.open(this.file, fs.constants.O_WRONLY | fs.constants.O_CREAT);
-        // A damaged file may be longer than a line.
-        await this.handle.truncate(line.length);
-      }
-      await this.handle.writev([line], 0);
-    }).then(
-      () => true,
-      () => false,
-    );
+    return this.turns
+      .run(async () => {
+        const line = Buffer.from(lineOf(text));
+        if (this.handle === null) {
+          this.handle = await fs.promises.open(this.file, fs.constants.O_WRONLY | fs.constants.O_CREAT);
+          // A damaged file may be longer than a line.
+          await this.handle.truncate(line.length);
+        }
+        await this.handle.writev([line], 0);
+      })
+      .then(
+        () => true,
+        () => false,
+      );
   }
 
   async remove(): Promise<void> {
@@ -48,16 +52,10 @@ export class SideFile {
   }
 
   close(): Promise<void> {
-    return this.inTurn(async () => {
+    return this.turns.run(async () => {
       const { handle } = this;
       this.handle = null;
       await handle?.close();
     });
-  }
-
-  private inTurn(work: () => Promise<void>): Promise<void> {
-    const done = this.latest.then(work);
-    this.latest = done.catch(() => {});
-    return done;
   }
 }

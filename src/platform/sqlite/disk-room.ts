@@ -141,7 +141,7 @@ export class DiskRoom {
     const count = Math.min(RETURNED_PAGES, Math.max(LEAST_RETURNED_PAGES, Math.floor(room.free / DATA_PAGE_BYTES / 4)));
     // The file shrinks only at a WAL checkpoint, and a full disk takes no writes that would cause one.
     const returnPages = `PRAGMA incremental_vacuum(${count}); PRAGMA wal_checkpoint(PASSIVE)`;
-    await this.data.inTurn(() => this.withReserve(() => this.data.exec(returnPages))).catch(() => {});
+    await this.data.exclusively(() => this.withReserve(() => this.data.exec(returnPages))).catch(() => {});
     return this.reserve.keep();
   }
 

@@ -7,13 +7,12 @@
  * order.
  */
 import * as path from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import type { Connection, Mode } from './connection.ts';
 import { type Answer, HANDED_OVER_BYTES, type Question, type Row, SQLITE_THREAD } from './thread.ts';
 
 /** `.js` when compiled, `.ts` in tests. */
-const EXTENSION = path.extname(fileURLToPath(import.meta.url));
+const EXTENSION = path.extname(import.meta.filename);
 
 class Thread {
   private static readonly threads = new Map<string, Thread>();

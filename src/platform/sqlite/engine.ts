@@ -175,7 +175,7 @@ export class SqliteEngine extends RowReader implements Engine {
   async keepRoom(): Promise<Room> {
     await this.checkFiles();
     if (this.dataWal.hasFailed) return this.room.measureOnly();
-    if (this.orphans && !this.data.isTaken) await this.data.inTurn(() => this.deleteOrphans()).catch(() => {});
+    if (this.orphans && !this.data.isTaken) await this.data.exclusively(() => this.deleteOrphans()).catch(() => {});
     const room = await this.room.keep();
     const [fileBytes, isShort] = [this.room.maxLogBytes / LOG_FILE_DIVISOR, isShortOf(room)];
     await Promise.allSettled([this.journal.fit(fileBytes, !isShort), this.groups.logs.log.fit(fileBytes, !isShort)]);
@@ -215,7 +215,7 @@ export class SqliteEngine extends RowReader implements Engine {
     await this.reader.close();
     // SQLite copies its log into the database when it is closed.
     if (this.dataWal.hasFailed) await this.syncRows().catch(() => {});
-    await this.data.inTurn(() => this.data.close());
+    await this.data.exclusively(() => this.data.close());
     await this.dataWal.close();
     await this.journal.log.close();
     await this.hints.close();
@@ -346,7 +346,7 @@ export class SqliteEngine extends RowReader implements Engine {
   }
 
   syncRows(): Promise<void> {
-    return this.data.inTurn(() => this.dataWal.sync());
+    return this.data.exclusively(() => this.dataWal.sync());
   }
 
   async rollbackRows(): Promise<void> {
@@ -371,7 +371,7 @@ export class SqliteEngine extends RowReader implements Engine {
 
   async clearAhead(db: number): Promise<void> {
     if (!this.room.isTight) return;
-    await this.data.inTurn(async () => {
+    await this.data.exclusively(async () => {
       await this.dataWal.beforeWriting();
       await this.room.deleteInSteps((rows) => clearDatabase(this.data, db, rows));
     });

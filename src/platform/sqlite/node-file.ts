@@ -91,14 +91,14 @@ export class NodeFile {
   }
 
   private write(transaction: () => Promise<void>): Promise<void> {
-    return this.handle.inTurn(async () => {
+    return this.handle.exclusively(async () => {
       await transaction();
       await this.wal.noteSynced();
     });
   }
 
   async close(): Promise<void> {
-    await this.handle.inTurn(() => this.handle.close());
+    await this.handle.exclusively(() => this.handle.close());
     await this.wal.close();
   }
 }

@@ -1,6 +1,6 @@
 /** The worker thread of `driver-node`. It runs statements with `node:sqlite`, which blocks while the disk works. */
 import * as fs from 'node:fs';
-import type { DatabaseSync, SQLInputValue, StatementSync } from 'node:sqlite';
+import type { Database, SQLInputValue, Statement } from 'node:sqlite';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
 
 /**
@@ -80,13 +80,13 @@ function free(params: readonly unknown[]): void {
 }
 
 async function serve(port: MessagePort): Promise<void> {
-  const { DatabaseSync } = await import('node:sqlite');
-  const open = new Map<number, { db: DatabaseSync; statements: Map<string, StatementSync> }>();
+  const { Database } = await import('node:sqlite');
+  const open = new Map<number, { db: Database; statements: Map<string, Statement> }>();
   const answer = ({ connection, action, sql, params }: Question): Row[] => {
     if (action === 'open') {
       const [readOnly, create] = params;
       if (!create && !fs.existsSync(sql)) throw Object.assign(new Error(`there is no ${sql}`), { errcode: CANTOPEN });
-      const db = new DatabaseSync(sql, { readOnly: readOnly === true, timeout: BUSY_MS });
+      const db = new Database(sql, { readOnly: readOnly === true, timeout: BUSY_MS });
       open.set(connection, { db, statements: new Map() });
       return [];
     }

@@ -4,7 +4,6 @@
  */
 import { availableParallelism } from 'node:os';
 import * as path from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import type { Log } from '../../ports/log.ts';
 import type { GraphOptions, LoadVectorLibrary, Neighbours, VectorGraph, VectorLibrary } from '../../ports/vectors.ts';
@@ -14,7 +13,7 @@ import type { GraphAnswer, GraphOrder } from './graph-thread.ts';
 import { METRIC_NAMES, neighboursOf, ONE_THREAD, requireUsearch, warningAbout } from './usearch.ts';
 
 /** `.js` when compiled, `.ts` when a loader runs the sources. */
-const EXTENSION = path.extname(fileURLToPath(import.meta.url));
+const EXTENSION = path.extname(import.meta.filename);
 const MB = 1024 * 1024;
 /** An estimate of what a thread takes without its graphs, in bytes. */
 const THREAD_BYTES = 14 * MB;

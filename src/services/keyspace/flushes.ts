@@ -12,6 +12,7 @@
 
 import type { Output } from '../../base/codec.ts';
 import { FLUSH_UNCONFIRMED } from '../../base/errors.ts';
+import { Turns } from '../../base/turns.ts';
 import { COUNTS_PER_MS } from '../../causality/clock.ts';
 import { FLOORS, sendMessage } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -39,8 +40,8 @@ export class Flushes {
   private readonly history: History;
   /** The client that requested the latest flush known to this process. */
   private askedBy = '';
-  /** The tail of the queue that runs changes of the flush floors one at a time. */
-  private turn: Promise<unknown> = Promise.resolve();
+  /** Changes of the flush floors run one at a time. */
+  private readonly turns = new Turns();
 
   constructor(store: Store, log: Log, history: History, cluster: ClusterView | null) {
     this.store = store;
@@ -149,7 +150,7 @@ export class Flushes {
     for (const floor of floors) clock.pass(floor ?? 0);
     if (this.store.keys.lock.move !== null && !this.store.keys.databases.some((db) => floors[db.index] > db.floor))
       return Promise.resolve();
-    return this.inTurn(() => this.raiseFloors(floors, by, margin));
+    return this.changeFloors(() => this.raiseFloors(floors, by, margin));
   }
 
   /**
@@ -157,7 +158,7 @@ export class Flushes {
    * needs this (`cluster/membership/cluster-merge.ts`).
    */
   liftFloors(first: readonly number[] = []): Promise<number[]> {
-    return this.inTurn(async () => {
+    return this.changeFloors(async () => {
       await this.raiseFloors(first, 'a member, while this node was unreachable', 0);
       const floors = this.store.keys.databases.map((db) => db.floor);
       await this.store.liftFloors();
@@ -165,11 +166,9 @@ export class Flushes {
     });
   }
 
-  private inTurn<T>(work: () => Promise<T>): Promise<T> {
+  private changeFloors<T>(work: () => Promise<T>): Promise<T> {
     // A flush needs the keys that survive it in memory, which keys can't be while their rows move.
-    const done = this.turn.then(() => this.store.regrouper.whileSteady(work));
-    this.turn = done.catch(() => {});
-    return done;
+    return this.turns.run(() => this.store.regrouper.whileSteady(work));
   }
 
   /**

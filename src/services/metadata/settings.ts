@@ -12,7 +12,7 @@
  * - Joining never removes this node's password (`kept-users.ts`).
  * - Removing the default user's line from a file never removes the cluster's password.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { assert } from '../../base/assert.ts';
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { TELL_SETTINGS } from '../../cluster/bus/rpc-types.ts';
@@ -73,7 +73,7 @@ const HASH_LENGTH = 22;
 /** The timestamp of a value that nobody has changed in this cluster. Such a value replaces nothing. */
 const INITIAL_TIMESTAMP = 0;
 
-const hashOf = (text: string) => createHash('sha256').update(text, 'latin1').digest('base64').slice(0, HASH_LENGTH);
+const hashOf = (text: string) => hash('sha256', Buffer.from(text, 'latin1'), 'base64').slice(0, HASH_LENGTH);
 
 /**
  * Returns the setting's name and the hash for a user's line. It hashes the line as written, because the rules that the

@@ -2,8 +2,10 @@
  * Programs on the real client core, whose every write can be counted. Most use a key for one request only, so a request
  * that has run twice, or has run although its program was told otherwise, shows in the final value.
  */
+
 import { Backend } from '../../connect/core/backend.ts';
 import { Party } from '../../connect/health/choice.ts';
+import { sleep } from '../../ports/clock.ts';
 import { type Verdict, verdict } from '../checkers/verdict.ts';
 import { CLIENT_PORT, mix, type SimCluster } from '../cluster.ts';
 import { CircuitPorts } from '../world/circuit-ports.ts';
@@ -97,7 +99,7 @@ export class SessionWorkload {
     const run = async () => {
       while (!this.isOver) {
         await step(this.random.pick(this.prefixes));
-        await new Promise<void>((resolve) => ports.after(THINK_MS * this.random.next() ** 2, resolve));
+        await sleep(ports, THINK_MS * this.random.next() ** 2);
       }
     };
     this.loops.push(run());

@@ -9,7 +9,7 @@ async function firstNumber(testSeed: string | undefined): Promise<number> {
   const isSource = import.meta.url.endsWith('.ts');
   const module = new URL(isSource ? 'random.ts' : 'random.js', import.meta.url).href;
   const code = `import('${module}').then(({ SeededRandom }) => console.log(String(new SeededRandom(1).next())))`;
-  const args = [...(isSource ? ['--import', 'tsx'] : []), '-e', code];
+  const args = ['-e', code];
   const { stdout } = await promisify(execFile)(process.execPath, args, {
     env: { ...process.env, TEST_SEED: testSeed },
   });

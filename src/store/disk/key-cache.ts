@@ -13,7 +13,7 @@
 import { EVICT_OVERSHOOT } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
-import type { Timers } from '../../ports/clock.ts';
+import { sleep, type Timers } from '../../ports/clock.ts';
 import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { positionOf } from '../../ring/position.ts';
@@ -225,7 +225,7 @@ export class KeyCache {
         this.damage.noteDamagedRow({ db: db.index, pos: positionOf(slot, key), key, deadline });
       } else if (waits === CHECKPOINT_WAITS || this.isStopped)
         throw new DamagedKeyError(key, ', and its changes are not checkpointed yet');
-      else await new Promise<void>((resolve) => this.timers.after(CHECKPOINT_WAIT_MS, resolve));
+      else await sleep(this.timers, CHECKPOINT_WAIT_MS);
     }
   }
 
@@ -295,8 +295,7 @@ export class KeyCache {
    */
   private async whenNotOverfull(): Promise<void> {
     const mustWait = () => this.isOverfull && !this.isStopped && this.keys.journal.failure === null;
-    for (let waits = 0; waits < CHECKPOINT_WAITS && mustWait(); waits++)
-      await new Promise<void>((resolve) => this.timers.after(CHECKPOINT_WAIT_MS, resolve));
+    for (let waits = 0; waits < CHECKPOINT_WAITS && mustWait(); waits++) await sleep(this.timers, CHECKPOINT_WAIT_MS);
   }
 
   /** Loads about a page of the keys from `places[from]` on. Returns the index of the first place that is left. */

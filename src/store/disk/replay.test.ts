@@ -9,7 +9,7 @@ import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
-import type { Timers } from '../../ports/clock.ts';
+import { sleep, type Timers } from '../../ports/clock.ts';
 import type { Engine } from '../../ports/engine.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
@@ -543,7 +543,7 @@ test('a key that the last round of a replay creates is not taken as missing', as
 
   const disk = left(engine);
   const load = disk.load.bind(disk);
-  disk.load = (places) => new Promise<void>((resolve) => time.after(50, resolve)).then(() => load(places));
+  disk.load = (places) => sleep(time, 50).then(() => load(places));
   const store = await withLimits({ 'replay-round-bytes': 256 }, () => open(disk, time));
   assert.equal(store.keys.partitionsToReplay, 1);
   assert.equal(await command(store, time, () => objectOf(store, 1)?.text()), 'new');

@@ -19,7 +19,7 @@ import { GrammeError } from '../../base/errors.ts';
 import { pushAll } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { HybridClock } from '../../causality/clock.ts';
-import type { Clock, Timers } from '../../ports/clock.ts';
+import { type Clock, sleep, type Timers } from '../../ports/clock.ts';
 import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { POSITIONS, positionOf } from '../../ring/position.ts';
@@ -293,7 +293,7 @@ export class Replay {
         await this.catchUpAll();
         return;
       } catch {
-        await new Promise<void>((resolve) => this.timers.after(RETRY_MS, resolve));
+        await sleep(this.timers, RETRY_MS);
         if (this.stopped) return new Promise(() => {});
       }
     }

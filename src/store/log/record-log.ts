@@ -10,11 +10,13 @@
  *   file. The system reports lost bytes only once, so another fsync of the old file would prove nothing.
  * - A file is removed or used again only after a synced mark has declared its records obsolete.
  */
+
 import { assert } from '../../base/assert.ts';
 import { copyBytes, workBuffer } from '../../base/bytes.ts';
 import { sumOf } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
+import { Turns } from '../../base/turns.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { LogFolder, PlainFile } from '../../ports/log-folder.ts';
 import { FileSupply } from './file-supply.ts';
@@ -84,8 +86,8 @@ export class RecordLog {
   private isRecovered = false;
   /** The running write of records, or null. */
   private writing: Promise<void> | null = null;
-  /** The last of the syncs, drops and closes of files. They run one after another, and beside the appends. */
-  private lastTurn: Promise<unknown> = Promise.resolve();
+  /** Syncs, drops and closes of files run one after another, and beside the appends. */
+  private readonly turns = new Turns();
   private readonly scratch = workBuffer(HEADER_BYTES + COPIED_BYTES);
   private readonly supply: FileSupply;
   private readonly folder: LogFolder;
@@ -218,7 +220,7 @@ export class RecordLog {
     const isSynced = this.syncsEach || !this.unsynced.hasRoomFor(length);
     if (isSynced && (this.synced < this.last || this.isDoubted)) await this.sync();
     while (this.current === null) {
-      await this.lastTurn;
+      await this.turns.last;
       if (this.isDoubted) await this.sync();
       else if (this.current === null) await this.prepare(false);
       this.switchIfDue();
@@ -290,13 +292,15 @@ export class RecordLog {
   private abandon(segment: Segment): void {
     this.current = null;
     segment.isGivenUp = true;
-    this.inTurn(async () => {
-      await segment.file?.truncate(segment.end).catch(() => {});
-      await this.closeFinished();
-      if (segment.end > 0 || segment === this.segments[0] || !this.segments.includes(segment)) return;
-      this.segments = this.segments.filter((other) => other !== segment);
-      await this.folder.remove(segment.name);
-    }).catch(() => {});
+    this.turns
+      .run(async () => {
+        await segment.file?.truncate(segment.end).catch(() => {});
+        await this.closeFinished();
+        if (segment.end > 0 || segment === this.segments[0] || !this.segments.includes(segment)) return;
+        this.segments = this.segments.filter((other) => other !== segment);
+        await this.folder.remove(segment.name);
+      })
+      .catch(() => {});
   }
 
   // ------------------------------------------------------------------ the next file
@@ -333,7 +337,7 @@ export class RecordLog {
     if (next === null || (current !== null && !this.isFull(current))) return;
     this.segments.push(next);
     [this.current, this.next, this.retryAt] = [next, null, 0];
-    void this.inTurn(() => this.closeFinished());
+    void this.turns.run(() => this.closeFinished());
   }
 
   private async closeFinished(): Promise<void> {
@@ -343,16 +347,10 @@ export class RecordLog {
 
   // ------------------------------------------------------------------ syncing and dropping
 
-  private inTurn(work: () => Promise<void>): Promise<void> {
-    const done = this.lastTurn.then(work);
-    this.lastTurn = done.catch(() => {});
-    return done;
-  }
-
   /** Makes all records so far survive a power cut. Appends go on meanwhile, unless the log needs a repair. */
   async sync(): Promise<void> {
     if (!this.isRecovered || (this.synced === this.last && !this.isDoubted)) return;
-    await this.inTurn(async () => {
+    await this.turns.run(async () => {
       if (this.isDoubted && this.isRecovered) return this.repair();
       const { last } = this;
       for (const segment of [...this.segments]) {
@@ -434,7 +432,7 @@ export class RecordLog {
   /** Declares the records up to this number obsolete, for good, and gives up the files that have no others. */
   async drop(upTo: number): Promise<void> {
     if (upTo > this.synced) await this.sync();
-    await this.inTurn(async () => {
+    await this.turns.run(async () => {
       if (!this.isRecovered) return;
       this.dropped = Math.max(this.dropped, Math.min(upTo, this.synced));
       // Without this, a full file would stay for as long as no record comes.
@@ -508,7 +506,7 @@ export class RecordLog {
 
   /** Goes on in a new file and with a new mark, so that a start finds a whole log once the old files are dropped. */
   async leaveFiles(): Promise<void> {
-    await this.inTurn(async () => {
+    await this.turns.run(async () => {
       if (!this.isRecovered) return;
       const { mark } = this;
       [this.isDoubted, this.mark] = [true, null];
@@ -524,7 +522,7 @@ export class RecordLog {
   /** Closes the files, and syncs nothing. No append may be running. */
   async close(): Promise<void> {
     await this.preparing?.catch(() => {});
-    await this.inTurn(async () => {
+    await this.turns.run(async () => {
       const { mark } = this;
       [this.isRecovered, this.isDoubted, this.current, this.mark] = [false, false, null, null];
       this.unsynced.release(this.last);

@@ -5,7 +5,7 @@
  */
 
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { COMMANDS } from '../../../commands/index.ts';
 import { type Machine, SimCluster } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
@@ -173,7 +173,7 @@ const IN_CLUSTER = ['RPUSH l {#}', 'SORT l BY w* LIMIT 0 10', 'MGET {#}', 'SUNIO
 
 const WORDS: Record<string, string> = {
   N: String(COUNT),
-  SHA: createHash('sha1').update('return(1)').digest('hex'),
+  SHA: hash('sha1', 'return(1)'),
   LIBRARY: "#!lua name=l\nredis.register_function{function_name='f', callback=function() end, flags={'no-writes'}}",
 };
 

@@ -7,6 +7,7 @@
 import assert from 'node:assert/strict';
 import { reasonsNotToStop, type StopFacts } from '../../../cli/cluster/stop-reasons.ts';
 import { partitionRange } from '../../../merkle/tree.ts';
+import { sleep } from '../../../ports/clock.ts';
 import type { Machine } from '../../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../../effort.ts';
 import { assertCountsUp, GROUPS, GroupScene } from '../../scenes/group-scene.ts';
@@ -27,8 +28,7 @@ class LargeScene extends GroupScene {
         const range = engine.range.bind(engine);
         engine.range = async (db, from, to, ...rest) => {
           const isPartition = db === 0 && to - from <= partitionRange(0, PARTITIONS).span;
-          for (let ms = 0; isPartition && ms < (readMs.get(machine) ?? 0); ms += 100)
-            await new Promise<void>((resolve) => timers.after(100, resolve));
+          for (let ms = 0; isPartition && ms < (readMs.get(machine) ?? 0); ms += 100) await sleep(timers, 100);
           return range(db, from, to, ...rest);
         };
       },

@@ -6,22 +6,22 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import RedisParser from 'redis-parser';
-import { GrammeError } from './base/errors.ts';
-import { latin1, type Reply, type Words } from './cli/client/connection.ts';
-import { NO_LIMITS } from './cli/copy/target-limits.ts';
-import { TargetWriter } from './cli/copy/target-writer.ts';
-import { importFiles } from './cli/migrate/aof-reader.ts';
-import { isAbsent } from './config/absent-commands.ts';
-import { hasPeers } from './config/cluster-directives.ts';
-import type { Config } from './config/config.ts';
-import { makePrivateDirectory } from './platform/os/backup-permissions.ts';
-import { replaceFile, syncDirectory } from './platform/os/replace-file.ts';
-import { hasStoreFiles } from './platform/sqlite/files.ts';
-import type { Log } from './ports/log.ts';
+import { GrammeError } from '../base/errors.ts';
+import { latin1, type Reply, type Words } from '../cli/client/connection.ts';
+import { NO_LIMITS } from '../cli/copy/target-limits.ts';
+import { TargetWriter } from '../cli/copy/target-writer.ts';
+import { importFiles } from '../cli/migrate/aof-reader.ts';
+import { isAbsent } from '../config/absent-commands.ts';
+import { hasPeers } from '../config/cluster-directives.ts';
+import type { Config } from '../config/config.ts';
+import { makePrivateDirectory } from '../platform/os/backup-permissions.ts';
+import { replaceFile, syncDirectory } from '../platform/os/replace-file.ts';
+import { hasStoreFiles } from '../platform/sqlite/files.ts';
+import type { Log } from '../ports/log.ts';
+import { Argv } from '../resp/argv.ts';
+import type { GrammeServer } from '../server/server.ts';
 import { chooseData, filesOfData, type RedisData, redisFilesIn } from './redis-data.ts';
 import { expectUnchangedLeftovers, recordLeftovers, watchLeftovers } from './redis-leftovers.ts';
-import { Argv } from './resp/argv.ts';
-import type { GrammeServer } from './server/server.ts';
 
 /** The name of a marker file that exists during the import. A start that finds the marker restarts the import. */
 const UNFINISHED_MARKER = 'taking-over';

@@ -4,10 +4,10 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { GrammeError } from './base/errors.ts';
-import { isSnapshotLater } from './cli/redis-files/latest-files.ts';
-import { filesIn, MANIFEST, namesIn, type RedisFile } from './cli/redis-files/manifest.ts';
-import type { Config } from './config/config.ts';
+import { GrammeError } from '../base/errors.ts';
+import { isSnapshotLater } from '../cli/redis-files/latest-files.ts';
+import { filesIn, MANIFEST, namesIn, type RedisFile } from '../cli/redis-files/manifest.ts';
+import type { Config } from '../config/config.ts';
 
 /** One form in which Redis has stored its data. */
 export interface RedisData {

@@ -4,11 +4,11 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { GrammeError, tryOr } from './base/errors.ts';
-import { hasPeers } from './config/cluster-directives.ts';
-import type { Config } from './config/config.ts';
-import { LOSS_FILE } from './platform/os/loss-file.ts';
-import { hasStoreFiles, NODE } from './platform/sqlite/files.ts';
+import { GrammeError, tryOr } from '../base/errors.ts';
+import { hasPeers } from '../config/cluster-directives.ts';
+import type { Config } from '../config/config.ts';
+import { LOSS_FILE } from '../platform/os/loss-file.ts';
+import { hasStoreFiles, NODE } from '../platform/sqlite/files.ts';
 import { redisFilesIn } from './redis-data.ts';
 
 /** Returns true if a server has kept its data here. The loss file is there if damaged files were set aside. */

@@ -10,11 +10,11 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { type IncludedFile, parseArguments, parseConfigText, type Setting } from './config/config.ts';
-import { fileBytes } from './config/file-text.ts';
-import { imageArguments } from './config/image-variables.ts';
-import { filesOf } from './platform/os/file-patterns.ts';
-import { fingerprintOf, type LentFiles } from './platform/os/lent-files.ts';
+import { type IncludedFile, parseArguments, parseConfigText, type Setting } from '../config/config.ts';
+import { fileBytes } from '../config/file-text.ts';
+import { imageArguments } from '../config/image-variables.ts';
+import { filesOf } from '../platform/os/file-patterns.ts';
+import { fingerprintOf, type LentFiles } from '../platform/os/lent-files.ts';
 
 const TLS_FILES = ['tls-cert-file', 'tls-key-file', 'tls-ca-cert-file'];
 /** The most symbolic links in one path, as in Linux. */

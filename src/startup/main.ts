@@ -2,8 +2,8 @@
  * The entry point of `bin/gramme-server`. It installs the signal handlers before it imports the server, because that
  * import is the slowest part of startup and a container may be stopped meanwhile.
  */
-import { inlineLargerFunctions } from './platform/os/compiler.ts';
-import { Signals } from './platform/os/signals.ts';
+import { inlineLargerFunctions } from '../platform/os/compiler.ts';
+import { Signals } from '../platform/os/signals.ts';
 
 const signals = new Signals();
 

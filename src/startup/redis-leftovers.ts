@@ -6,11 +6,11 @@
 import { hash } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { GrammeError } from './base/errors.ts';
-import { MANIFEST } from './cli/redis-files/manifest.ts';
-import type { Config, Leftover } from './config/config.ts';
-import { replaceFile } from './platform/os/replace-file.ts';
-import { DATA, JOURNAL, NODE, storeChangedMs } from './platform/sqlite/files.ts';
+import { GrammeError } from '../base/errors.ts';
+import { MANIFEST } from '../cli/redis-files/manifest.ts';
+import type { Config, Leftover } from '../config/config.ts';
+import { replaceFile } from '../platform/os/replace-file.ts';
+import { DATA, JOURNAL, NODE, storeChangedMs } from '../platform/sqlite/files.ts';
 
 /**
  * The file that lists what a takeover has found, because a later configuration may no longer give those names. It is a

@@ -3,37 +3,37 @@
  * and a server that is embedded in another program (`embed`) start here.
  */
 import * as path from 'node:path';
-import { formatAddress } from './base/address.ts';
-import { GrammeError } from './base/errors.ts';
-import { VERSION } from './base/version.ts';
-import { requireBusSecret } from './config/bus-secret.ts';
-import type { Config } from './config/config.ts';
-import { fileBytes } from './config/file-text.ts';
-import { chooseEngine } from './config/persistence.ts';
+import { formatAddress } from '../base/address.ts';
+import { GrammeError } from '../base/errors.ts';
+import { VERSION } from '../base/version.ts';
+import { requireBusSecret } from '../config/bus-secret.ts';
+import type { Config } from '../config/config.ts';
+import { fileBytes } from '../config/file-text.ts';
+import { chooseEngine } from '../config/persistence.ts';
+import { type HttpPages, servePages } from '../platform/net/http.ts';
+import { historyFile } from '../platform/os/history-file.ts';
+import { forgetLentFile, readNamedFile } from '../platform/os/lent-files.ts';
+import { replaceFile } from '../platform/os/replace-file.ts';
+import { openFilesLimit, systemHost } from '../platform/os/system.ts';
+import type { Engine } from '../ports/engine.ts';
+import type { Log } from '../ports/log.ts';
+import { fitMaxClients } from '../server/max-clients.ts';
+import { logMemoryPlan, planMemory } from '../server/memory-plan.ts';
+import { type NodePorts, openNode } from '../server/node.ts';
+import type { GrammeServer } from '../server/server.ts';
+import { registerMetrics } from '../status/metrics.ts';
+import { probePages } from '../status/probes.ts';
+import { ringPages } from '../status/ring-page.ts';
+import { MemoryEngine } from '../store/engine/memory-engine.ts';
 import { hasOwnData } from './data-directory.ts';
-import { type HttpPages, servePages } from './platform/net/http.ts';
-import { historyFile } from './platform/os/history-file.ts';
-import { forgetLentFile, readNamedFile } from './platform/os/lent-files.ts';
-import { replaceFile } from './platform/os/replace-file.ts';
-import { openFilesLimit, systemHost } from './platform/os/system.ts';
-import type { Engine } from './ports/engine.ts';
-import type { Log } from './ports/log.ts';
 import { findRedisFiles, takeOver } from './redis-takeover.ts';
-import { fitMaxClients } from './server/max-clients.ts';
-import { logMemoryPlan, planMemory } from './server/memory-plan.ts';
-import { type NodePorts, openNode } from './server/node.ts';
-import type { GrammeServer } from './server/server.ts';
-import { registerMetrics } from './status/metrics.ts';
-import { probePages } from './status/probes.ts';
-import { ringPages } from './status/ring-page.ts';
-import { MemoryEngine } from './store/engine/memory-engine.ts';
 
 /** Returns the storage engine that the directives select. SQLite is imported only if it is used. */
 export async function engineOf(config: Config, log: Log): Promise<Engine> {
   const directory = path.resolve(config.get('dir'));
   chooseEngine(config, () => hasOwnData(directory), log);
   if (config.get('engine') === 'memory') return new MemoryEngine();
-  const { SqliteEngine } = await import('./platform/sqlite/engine.ts');
+  const { SqliteEngine } = await import('../platform/sqlite/engine.ts');
   const cacheBytes = planMemory(config, systemHost).cache;
   return new SqliteEngine({ directory, log, cacheBytes });
 }
@@ -48,7 +48,7 @@ export interface Serving {
 
 /** Opens `metrics-port`. Its pages are unavailable until the server listens at its other ports. */
 async function openPages(server: GrammeServer, host: string, port: number, isListening: () => boolean) {
-  const { PrometheusMetrics } = await import('./platform/net/prometheus.ts');
+  const { PrometheusMetrics } = await import('../platform/net/prometheus.ts');
   const metrics = new PrometheusMetrics();
   registerMetrics(server, metrics);
   const pages = [...ringPages(server), metrics.page, ...probePages(server)].map((page) => ({
