@@ -2,9 +2,9 @@
  * Codecs, which declare a binary format once. A codec both writes and reads its format, and gives the types of the
  * values, so the two directions can't drift apart. Larger codecs are combined from smaller ones.
  *
- * A format has no tags or names, only its fields in order. A reader ignores whatever follows the last field.
+ * A format has no names, only its fields in order. A reader ignores whatever follows the last field.
  */
-import { type ByteReader, type ByteWriter, TruncatedError } from './bytes.ts';
+import { type ByteReader, type ByteWriter, encode, TruncatedError } from './bytes.ts';
 
 /** A format that is written from an `I` and read as an `O`. */
 export interface Codec<O = unknown, I = O> {
@@ -109,4 +109,56 @@ export function optional<O, I>(field: Codec<O, I>): Codec<O | null, I | null> {
     },
     read: (r) => (r.done ? null : field.read(r)),
   };
+}
+
+/** The bytes up to the end of the message, without a length. They are read as a view of the message. */
+export const tail: Codec<Buffer> = {
+  write: (w, bytes) => w.bytes(bytes),
+  read: (r) => r.buf.subarray(r.skip(r.end - r.pos), r.end),
+};
+
+/** One of these values, as a byte with its place in the list. Any other byte counts as damaged. */
+export function oneOf<const T>(values: readonly T[]): Codec<T> {
+  return {
+    write: (w, value) => w.u8(values.indexOf(value)),
+    read(r) {
+      const value = values[r.u8()];
+      if (value === undefined) throw new TruncatedError();
+      return value;
+    },
+  };
+}
+
+type Tagged<F> = { [K in keyof F]: { kind: K } & F[K] }[keyof F];
+
+/** One of several structs, after a byte with its place in the declaration. The field `kind` holds its name. */
+export function union<F extends Record<string, Codec<object>>>(forms: F): Codec<Tagged<Outputs<F>>, Tagged<Inputs<F>>> {
+  const tag = oneOf<keyof F>(Object.keys(forms));
+  return {
+    write(w, value) {
+      tag.write(w, value.kind);
+      forms[value.kind].write(w, value);
+    },
+    read(r) {
+      const kind = tag.read(r);
+      return { kind, ...forms[kind].read(r) } as Tagged<Outputs<F>>;
+    },
+  };
+}
+
+/** A format whose values must pass a check. Any other value counts as damaged. */
+export function checked<O, I>(field: Codec<O, I>, isValid: (value: O) => boolean): Codec<O, I> {
+  return {
+    write: field.write,
+    read(r) {
+      const value = field.read(r);
+      if (!isValid(value)) throw new TruncatedError();
+      return value;
+    },
+  };
+}
+
+/** Returns the bytes of a value, in a buffer of their own. */
+export function bytesFor<I>(format: Codec<unknown, I>, value: I): Buffer {
+  return encode((w) => format.write(w, value));
 }

@@ -24,7 +24,7 @@ interface ClusterView {
 }
 
 /** The only frames that are accepted from an expelled node. */
-const HEARD_FROM_EXPELLED: ReadonlySet<number> = new Set([GOSSIP, RING, RING_NAME.kind, PING]);
+const HEARD_FROM_EXPELLED: ReadonlySet<number> = new Set([GOSSIP, RING, RING_NAME, PING].map(({ kind }) => kind));
 
 export class LinkSorter {
   private readonly cluster: ClusterView;

@@ -5,9 +5,11 @@
  *
  * A frame of records is acknowledged when the replicas have it and it is in this node's journal.
  */
-import { ByteWriter, TruncatedError } from '../base/bytes.ts';
+
+import { TruncatedError } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
+import { sendMessage } from '../cluster/bus/messages.ts';
 import type { QuorumBatch } from '../cluster/quorum/quorum-batch.ts';
 import type { Timer } from '../ports/clock.ts';
 import { firstBatch } from '../store/disk/batch-loads.ts';
@@ -161,11 +163,7 @@ export class FeedReceiver {
       const { node } = applied.shift()!;
       counts.set(node, (counts.get(node) ?? 0) + 1);
     }
-    for (const [{ link }, frames] of counts) {
-      const w = new ByteWriter(8);
-      w.varint(frames);
-      if (!link.send(FEED_TAKEN, w.buf, 0, w.pos)) link.destroy();
-    }
+    for (const [{ link }, frames] of counts) if (!sendMessage(link, FEED_TAKEN, frames)) link.destroy();
     if (applied.length > 0) this.acknowledgeSoon();
   }
 }

@@ -79,8 +79,8 @@ export class FeedSender {
     return since;
   }
 
-  onTaken(node: RemoteNode, r: ByteReader): void {
-    for (const { bytes } of node.unacked.splice(0, r.varint())) node.unackedBytes -= bytes;
+  onTaken(node: RemoteNode, frames: number): void {
+    for (const { bytes } of node.unacked.splice(0, frames)) node.unackedBytes -= bytes;
     assert(node.unacked.length > 0 === node.unackedBytes > 0, 'the bytes in flight are those of the frames in flight');
   }
 

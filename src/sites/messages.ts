@@ -52,7 +52,7 @@ export const HEARTBEAT = message(
 );
 /** `FEED` carries a frame of journal records. `FEED_TAKEN` acknowledges a number of such frames. */
 export const FEED = 57;
-export const FEED_TAKEN = 58;
+export const FEED_TAKEN = message(58, varint);
 
 /**
  * RPCs between sites:

@@ -98,7 +98,7 @@ export class SiteBus {
 
     messages.onAsync(m.CALL, (peer, r) => rpc.onCall(peer, r));
     messages.on(m.ANSWER, (peer, r) => rpc.onAnswer(peer, r));
-    messages.on(m.EXCHANGE, (peer, r) => this.exchange.onExchange(peer, r));
+    messages.on(m.EXCHANGE, (peer, frame) => this.exchange.onExchange(peer, frame));
     messages.onAsync(m.FETCH, (peer, r) => fetcher.onFetch(peer, r));
     messages.on(m.FETCHED, (peer, r) => fetcher.onFetched(peer, r));
     messages.onAsync(m.STATES, (peer, r) => stateTransfer.receiver.onStates(peer, r.buf, r.pos, r.end));

@@ -89,7 +89,7 @@ export class SiteLinks {
     });
     messages.on(HEARTBEAT, (peer, heartbeat) => this.onHeartbeat(nodeOf(peer), heartbeat));
     messages.on(FEED, (peer, r) => this.receiver.onFeed(nodeOf(peer), r.buf.subarray(r.pos, r.end)));
-    messages.on(FEED_TAKEN, (peer, r) => this.sender.onTaken(nodeOf(peer), r));
+    messages.on(FEED_TAKEN, (peer, frames) => this.sender.onTaken(nodeOf(peer), frames));
     rpc.on(TELL_SITES, (_, r) => list.merge(readEntries(r)));
     rpc.on(TELL_FLOORS, async (peer, floors) => {
       const site = list.get(nodeOf(peer).site!.id)!;

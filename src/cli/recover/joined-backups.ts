@@ -9,7 +9,7 @@
 
 import { ByteReader } from '../../base/bytes.ts';
 import { maxOf, minOf } from '../../base/lists.ts';
-import { Ring } from '../../cluster/membership/ring-state.ts';
+import { wholeRing } from '../../cluster/bus/ring-format.ts';
 import { dropBelowFloor } from '../../crdt/flush-floor.ts';
 import { joinInto } from '../../crdt/state/join.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
@@ -81,7 +81,7 @@ async function checkpointBackup(
     const engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES });
     await engine.open();
     const ring = await engine.getMeta('ring');
-    const layout = ring === null || ring.length === 0 ? undefined : Ring.decode(new ByteReader(ring))?.layout;
+    const layout = ring === null || ring.length === 0 ? undefined : wholeRing.read(new ByteReader(ring))?.layout;
     const members = layout && !(await isLoneBackup(engine)) ? layout.members.map(({ id }) => id) : [nodeId];
     return { engine, remove, nodeId, clusterId, members, databases };
   } catch (error) {

@@ -1,8 +1,8 @@
 /**
  * The numeric codes of the messages on the cluster bus, and of the operations and flags inside REPLICATE and ACK
  * frames. They are part of the wire protocol (docs/internals/BUS.md). This file also defines which kinds of messages
- * must not overtake one another. A kind that is declared with `message` has its format here. These files encode the
- * others:
+ * must not overtake one another. A kind that is declared with `message` has its format here. The others are *hot*,
+ * because their number grows with that of commands or keys, or are the envelopes of RPCs. These files encode them:
  *
  *     cluster/replication/replicate-frame     REPLICATE, REPLICATE_UNAWAITED
  *     cluster/replication/ack-sender          ACK
@@ -10,42 +10,43 @@
  *     server/forwarding/receiver              FORWARDED, FORWARDED_EARLY, PUBLISHES
  *     cluster/replication/key-fetcher         FETCH, FETCHED
  *     cluster/replication/state-transfer      STATES, STATES_TAKEN
- *     cluster/membership/gossip               GOSSIP
- *     cluster/membership/ring-state           RING
- *     cluster/bus/peers                       PING, PONG
- *     cluster/repair/merkle-exchange          EXCHANGE
  *     cluster/bus/rpc                         CALL, ANSWER
- *     cluster/leases/protocol                 ASK_LEASE, LEASE_GRANTED, PIN, PINNED, RETURN, RECALL
+ *     cluster/leases/protocol                 ASK_LEASE, LEASE_GRANTED, PIN, PINNED, RETURN
  *     services/pubsub/pubsub                  PUBLISHED
- *     cluster/readiness/lagging-peers         LAGGING
  *     services/pubsub/invalidation            CHANGED
- *     cluster/replication/single-coordinator  LEADS
- *     cluster/bus/watch-list                  ROLL_CALL
  *     cluster/consensus/encoding              GROUP
- *     cluster/readiness/read-lease            ASK_READ_LEASE, READ_LEASE, REVOKE_READ_LEASE, READ_LEASE_REVOKED
- *     services/pubsub/message-relay           MESSAGES, MESSAGES_HELD, ASK_MESSAGES, OLD_MESSAGES
+ *     services/pubsub/message-relay           MESSAGES
  *
- * `sites/messages` has the kinds 56 to 58. These numbers have no meaning in version 12, but some had one earlier:
+ * `sites/messages` has the kinds 56 to 58. These numbers have no meaning today, but some had one earlier:
  * - The kinds 26, 29, 30 and 37 to 40.
  * - The RPCs 4, 9, 10, 22, 28, 32 and 35.
  * - The flags 2 and 4 of FORWARD, and the flag 1 of FETCH.
  */
+
 import { ByteWriter } from '../../base/bytes.ts';
 import {
+  bool,
   type Codec,
+  f64,
   type Input,
   json,
   list,
+  nothing,
+  type Output,
   optional,
   pair,
   rest,
   str,
   struct,
+  tail,
   u8,
+  u32,
   u53,
   varint,
 } from '../../base/codec.ts';
-import type { Link } from './link.ts';
+import { gossipMessage } from './gossip-format.ts';
+import type { Haste, Link } from './link.ts';
+import { wholeRing } from './ring-format.ts';
 
 /** A kind of message with the format of its payload. `MessageHandlers.on` decodes it, and `sendMessage` encodes it. */
 export interface MessageType<P extends Codec> {
@@ -60,17 +61,32 @@ export function message<P extends Codec>(kind: number, payload: P): MessageType<
 const scratch = ByteWriter.scratch();
 
 /** Sends a message as `Link.send` does. Returns false if there is no link, or if the link is down. */
-export function sendMessage<P extends Codec>(link: Link | null, type: MessageType<P>, payload: Input<P>): boolean {
+export function sendMessage<P extends Codec>(
+  link: Link | null,
+  type: MessageType<P>,
+  payload: Input<P>,
+  haste?: Haste,
+): boolean {
   if (link === null) return false;
   scratch.reset();
   type.payload.write(scratch, payload);
-  return link.send(type.kind, scratch.buf, 0, scratch.pos);
+  return link.send(type.kind, scratch.buf, 0, scratch.pos, haste);
 }
 
 /** A database, which travels and is read as its index. */
 export const database: Codec<number, { index: number }> = { write: (w, db) => w.u8(db.index), read: (r) => r.u8() };
 export const layoutName = struct({ version: varint, hash: u53 });
 export const partitionList = list(varint);
+/** What the lead asks a member to repeat in its grant: the lead's term, and when the grant ends on both of its clocks. */
+const leaseTicket = struct({ term: u53, until: f64, wallUntil: f64 });
+const oldBatch = struct({ ageMs: u32, batch: tail });
+const oldBatchesEnd = struct({ latest: u53 });
+const U53_BYTES = 7;
+/** A kept batch of MESSAGES with its age, or else the number of the origin's latest message. Only the length tells which. */
+const batchOrEnd: Codec<Output<typeof oldBatch | typeof oldBatchesEnd>> = {
+  write: (w, part) => ('batch' in part ? oldBatch.write(w, part) : oldBatchesEnd.write(w, part)),
+  read: (r) => (r.end - r.pos > U53_BYTES ? oldBatch : oldBatchesEnd).read(r),
+};
 
 /** Carries a coordinator's writes and key comparisons of one tick (one turn of the event loop) to a replica. */
 export const REPLICATE = 16;
@@ -95,17 +111,17 @@ export const STATES_TAKEN = 23;
  * Carries one of the up to three messages of a round of gossip: a digest of the sender's entries, an answer with the
  * entries that the sender lacks and the ids that the receiver wants, and then those entries.
  */
-export const GOSSIP = 24;
+export const GOSSIP = message(24, gossipMessage);
 /** Carries the ring's layout, and lists the partitions that their former home replicas still serve. */
-export const RING = 25;
+export const RING = message(25, wholeRing);
 /**
  * PING and PONG are the heartbeats. Unlike the control frames of the same names, they measure latency and carry the
  * peer's clock, which the deadlines of forwarded commands need.
  */
-export const PING = 27;
-export const PONG = 28;
+export const PING = message(27, f64);
+export const PONG = message(28, struct({ sent: f64, clock: f64, isFull: optional(bool) }));
 /** Carries one step of the Merkle tree exchange by which two replicas compare a partition (anti-entropy). */
-export const EXCHANGE = 31;
+export const EXCHANGE = message(31, struct({ whose: u8, id: varint, p: varint, step: tail }));
 /** Carries an RPC request to one node (`rpc`). ANSWER carries the response. */
 export const CALL = 32;
 export const ANSWER = 33;
@@ -195,7 +211,7 @@ export const PINNED = 44;
 /** Releases a lease, or cancels a request for one. */
 export const RETURN = 45;
 /** Tells the lease holder that the grantor has ended the lease early. */
-export const RECALL = 46;
+export const RECALL = message(46, struct({ number: u53, reason: optional(u8) }));
 /** Forwards a command like FORWARD, for a client connection whose commands must keep their order. */
 export const FORWARD_IN_ORDER = 47;
 /**
@@ -210,7 +226,7 @@ export const AWAIT = message(50, struct({ id: u53, action: u8, type: u8, db: dat
 /** Tells a blocked client's node that data has arrived in the key on which the client is blocked. */
 export const WAKE_WAITER = message(51, u53);
 /** Lists the nodes for which the sender holds many hints, and which have therefore missed many writes. */
-export const LAGGING = 52;
+export const LAGGING = message(52, list(str));
 /** Lists changed keys, so that the receiver can send invalidations to its clients that use client-side caching. */
 export const CHANGED = 53;
 /** Carries a Pub/Sub message that a forwarded command has published back to the node of the command's client. */
@@ -219,9 +235,9 @@ export const PUBLISHES = 54;
  * Requests that a single node coordinate all keys, while other sites or search indexes need all nodes to agree
  * (`cluster/replication/single-coordinator`).
  */
-export const LEADS = 55;
+export const LEADS = message(55, nothing);
 /** Asks the receiver to send a heartbeat to all of its peers, because the sender has lost a peer (`watch-list`). */
-export const ROLL_CALL = 59;
+export const ROLL_CALL = message(59, nothing);
 /** Carries all messages of the consensus protocol of a key group (`cluster/consensus/protocol`). */
 export const GROUP = 60;
 /** Forwards a command on a key group like FORWARD_IN_ORDER, with an id that makes the command safe to retry. */
@@ -244,16 +260,19 @@ export const DELIVERED = message(66, u53);
 /** Carries Pub/Sub messages that the sender has published, which every node of its site keeps for a while. */
 export const MESSAGES = 67;
 /** Tells up to which number the sender has the messages of each node. */
-export const MESSAGES_HELD = 68;
-/** Asks for the messages of one node that the sender has missed. OLD_MESSAGES is the response. */
-export const ASK_MESSAGES = 69;
-export const OLD_MESSAGES = 70;
+export const MESSAGES_HELD = message(68, rest(pair(str, u53)));
+/**
+ * Asks for the messages of one node beyond a number, also for its future ones. Without the number, the sender wants no
+ * more of them. The response is an OLD_MESSAGES for each kept batch, and one for the end.
+ */
+export const ASK_MESSAGES = message(69, struct({ origin: str, beyond: optional(u53) }));
+export const OLD_MESSAGES = message(70, struct({ origin: str, owed: u53, part: batchOrEnd }));
 /** Asks a member for a grant of a read lease (`readiness/read-lease`). READ_LEASE is the response, if there is one. */
-export const ASK_READ_LEASE = 71;
-export const READ_LEASE = 72;
+export const ASK_READ_LEASE = message(71, struct({ terms: str, ticket: leaseTicket }));
+export const READ_LEASE = message(72, struct({ serial: u53, ticket: leaseTicket }));
 /** Asks the lead to stop relying on the sender's grant. READ_LEASE_REVOKED is the response. */
-export const REVOKE_READ_LEASE = 73;
-export const READ_LEASE_REVOKED = 74;
+export const REVOKE_READ_LEASE = message(73, u53);
+export const READ_LEASE_REVOKED = message(74, u53);
 
 /**
  * Returns true if a message of this kind makes its sender depend on the receiver for a while, so that the receiver
@@ -272,9 +291,9 @@ export function wakes(kind: number): boolean {
 }
 
 const IS_UPKEEP = new Uint8Array(256);
-for (const kind of [PING, PONG, ROLL_CALL, GOSSIP, RING, LAGGING, LEADS, CALL, ANSWER, MESSAGES_HELD])
-  IS_UPKEEP[kind] = 1;
-for (const { kind } of [RING_NAME, CONFIRM, FLOORS, WATERMARKS]) IS_UPKEEP[kind] = 1;
+for (const kind of [CALL, ANSWER]) IS_UPKEEP[kind] = 1;
+for (const { kind } of [PING, PONG, ROLL_CALL, GOSSIP, RING, RING_NAME, CONFIRM]) IS_UPKEEP[kind] = 1;
+for (const { kind } of [LAGGING, LEADS, MESSAGES_HELD, FLOORS, WATERMARKS]) IS_UPKEEP[kind] = 1;
 
 /**
  * Maps a message kind to its *lane*, a set of kinds that are delivered in order. A lane is identified by one of its
@@ -288,16 +307,16 @@ const LANES: ReadonlyMap<number, number> = new Map([
   [PIN, REPLICATE],
   [RETURN, REPLICATE],
   [PINNED, LEASE_GRANTED],
-  [RECALL, LEASE_GRANTED],
+  [RECALL.kind, LEASE_GRANTED],
   // A subscriber that is notified of a write must be able to read that write.
   [PUBLISHED, REPLICATE],
   [MESSAGES, REPLICATE],
-  [MESSAGES_HELD, REPLICATE],
-  [OLD_MESSAGES, REPLICATE],
+  [MESSAGES_HELD.kind, REPLICATE],
+  [OLD_MESSAGES.kind, REPLICATE],
   [ASK_DELIVERED.kind, REPLICATE],
   // A grantor must have the lead's earlier writes, and a revocation must not overtake the grant that it ends.
-  [ASK_READ_LEASE, REPLICATE],
-  [REVOKE_READ_LEASE, READ_LEASE],
+  [ASK_READ_LEASE.kind, REPLICATE],
+  [REVOKE_READ_LEASE.kind, READ_LEASE.kind],
   // A vote for moving keys must arrive after the voter's writes to these keys.
   [GROUP_LIST.kind, REPLICATE],
   // The commands of a client connection must start in order, whichever kind of message forwards them.
@@ -308,9 +327,9 @@ const LANES: ReadonlyMap<number, number> = new Map([
   // The messages that a command publishes must arrive before its reply.
   [PUBLISHES, FORWARDED],
   // The gossip that expels a member must arrive before the layout that results from the expulsion.
-  [RING, GOSSIP],
-  [RING_NAME.kind, GOSSIP],
-  [CONFIRM.kind, GOSSIP],
+  [RING.kind, GOSSIP.kind],
+  [RING_NAME.kind, GOSSIP.kind],
+  [CONFIRM.kind, GOSSIP.kind],
 ]);
 
 export function laneOf(kind: number): number {

@@ -7,7 +7,7 @@
  * stale once the epoch differs.
  */
 
-import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Output } from '../../base/codec.ts';
 import { tunable } from '../../base/tunable.ts';
 import { BEACON_MS, type Beacon } from '../../ports/beacon.ts';
 import { type BasicPorts, DOZE_MS, type Timer } from '../../ports/clock.ts';
@@ -15,7 +15,7 @@ import { FailureDetector, MEAN_GAIN, type PeerState, type StateChange } from './
 import type { MessageWriter } from './fragments.ts';
 import { BUS_VERSION } from './handshake.ts';
 import type { Link } from './link.ts';
-import { PING, PONG, ROLL_CALL } from './messages.ts';
+import { PING, PONG, ROLL_CALL, sendMessage } from './messages.ts';
 import { type Stall, SWEEP_MS, WaitingClocks } from './waiting-clocks.ts';
 import { SMALL_CLUSTER_NODES, WatchList } from './watch-list.ts';
 
@@ -197,7 +197,6 @@ export class Peers {
   epoch = 0;
   private listener: PeersListener | null = null;
   private readonly deps: Omit<BasicPorts, 'random'>;
-  private readonly w = new ByteWriter(64);
   private readonly timer: Timer;
   /** The number of bytes that were queued on links since `countAndFlush` last flushed them. */
   private unsentBytes = 0;
@@ -305,10 +304,8 @@ export class Peers {
   }
 
   private ping(peer: Peer, now: number): boolean {
-    this.w.reset();
-    this.w.f64(now);
     peer.lastPing = now;
-    return peer.link?.send(PING, this.w.buf, 0, this.w.pos) ?? false;
+    return sendMessage(peer.link, PING, now);
   }
 
   detach(link: Link): void {
@@ -368,7 +365,7 @@ export class Peers {
   private announceRollCall(lost: Peer): void {
     if (this.byId.size < SMALL_CLUSTER_NODES || !this.watchList.neighbours.has(lost)) return;
     this.watchList.callRoll();
-    for (const { link } of this.byId.values()) link?.send(ROLL_CALL, this.w.buf, 0, 0);
+    for (const { link } of this.byId.values()) sendMessage(link, ROLL_CALL, null);
   }
 
   timeoutMs(peer: Peer): number {
@@ -496,24 +493,18 @@ export class Peers {
   }
 
   /** Answers a heartbeat. */
-  onPing(link: Link, r: ByteReader): void {
-    this.w.reset();
-    this.w.f64(r.f64());
-    this.w.f64(this.deps.clock.monotonic());
-    if (this.isSelfFull) this.w.u8(1);
-    link.send(PONG, this.w.buf, 0, this.w.pos);
+  onPing(link: Link, sent: number): void {
+    sendMessage(link, PONG, { sent, clock: this.deps.clock.monotonic(), isFull: this.isSelfFull || null });
   }
 
   /** Handles the response to a heartbeat. */
-  onPong(link: Link, r: ByteReader): void {
+  onPong(link: Link, { sent, clock: theirs, isFull }: Output<typeof PONG.payload>): void {
     const peer = this.byId.get(link.nodeId);
     this.pings.delete(link.nodeId);
     const now = this.deps.clock.monotonic();
     if (peer === undefined || peer.link !== link) return;
-    const sent = r.f64();
-    const theirs = r.f64();
-    if (r.done) peer.isFull = false;
-    else this.onFull(peer);
+    if (isFull) this.onFull(peer);
+    else peer.isFull = false;
     const first = peer.clock < 0;
     if (first || theirs > peer.clockAt(now)) {
       peer.clock = theirs;

@@ -34,6 +34,6 @@ export function buildLeases(
   messages.on(PIN, (peer, r) => leases.grantor.onPin(peer, r));
   messages.on(PINNED, (peer, r) => leases.holder.onPinned(peer, r));
   messages.on(RETURN, (peer, r) => leases.grantor.onReturn(peer, r));
-  messages.on(RECALL, (peer, r) => leases.holder.onRecall(peer, r));
+  messages.on(RECALL, (peer, recall) => leases.holder.onRecall(peer, recall));
   return { locks, leases };
 }

@@ -11,7 +11,7 @@ import { headWithoutUse, isOversized, OVERSIZED, withoutLeaves } from '../../sto
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Keyspace } from '../../store/keyspace/keyspace.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
-import { LEASE_GRANTED, PINNED, RECALL } from '../bus/messages.ts';
+import { LEASE_GRANTED, PINNED, RECALL, sendMessage } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { type Delta, deltaSince, isLong, wholeDelta } from '../replication/delta.ts';
 import { Claim } from './lock-table.ts';
@@ -114,7 +114,7 @@ export class LeaseGrantor {
     // After a refusal the command would run without the lease. RECALL makes the holder try again.
     if (MAX_GRANTS.isReachedBy(this.grants.size)) {
       this.stats.refused++;
-      this.send(peer, RECALL, number, OVERLOADED);
+      this.sendRecall(peer, number, OVERLOADED);
       return;
     }
     const name = { age, by: peer.id, number, isShared };
@@ -276,15 +276,19 @@ export class LeaseGrantor {
   /** Ends a lease that the holder has not returned, and sends the holder RECALL. */
   private recall(grant: Grant, reason?: number): void {
     this.endGrant(grant);
-    this.send(grant.peer, RECALL, grant.number, reason);
+    this.sendRecall(grant.peer, grant.number, reason ?? null);
   }
 
-  /** Sends a message that has only the lease's number, and perhaps a status byte. */
-  private send(peer: Peer, kind: number, number: number, status?: number): void {
+  private sendRecall(peer: Peer, number: number, reason: number | null): void {
+    if (sendMessage(peer.link, RECALL, { number, reason })) this.deps.wake();
+  }
+
+  /** Sends a message that has only the lease's number and a status byte. */
+  private send(peer: Peer, kind: number, number: number, status: number): void {
     const { w } = this;
     w.reset();
     w.u53(number);
-    if (status !== undefined) w.u8(status);
+    w.u8(status);
     sendTo(this.deps, peer, kind, w);
   }
 

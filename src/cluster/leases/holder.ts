@@ -3,8 +3,10 @@
  * table and from their grantors, merges the state that they send, pins the leases, and returns them after the
  * command.
  */
+
 import { assert } from '../../base/assert.ts';
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Output } from '../../base/codec.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
@@ -12,7 +14,7 @@ import { decodeState } from '../../crdt/state/encoding.ts';
 import { contextOf, headWithoutUse, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { PART_BYTES } from '../bus/fragments.ts';
-import { ASK_LEASE, PIN, RETURN } from '../bus/messages.ts';
+import { ASK_LEASE, PIN, type RECALL, RETURN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { applyAhead, type Delta, isLong, loadForMerge } from '../replication/delta.ts';
 import { type AcquireCallbacks, type LeasePlan, LeaseRequest } from './lease-request.ts';
@@ -201,10 +203,9 @@ export class LeaseHolder {
    * Handles RECALL, which aborts the attempt unless the transaction is ready. A ready transaction continues without
    * this grantor, which is safe because its writes are conditional.
    */
-  onRecall(peer: Peer, r: ByteReader): void {
-    const request = this.transactions.get(r.u53());
+  onRecall(peer: Peer, { number, reason }: Output<typeof RECALL.payload>): void {
+    const request = this.transactions.get(number);
     if (request === undefined || !request.grantors.has(peer) || request.isOver) return;
-    const reason = r.done ? null : r.u8();
     request.isOverloaded = reason === OVERLOADED;
     request.isTooLarge = reason === TOO_LARGE;
     if (request.isReady) request.grantors.delete(peer);

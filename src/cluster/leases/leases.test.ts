@@ -29,7 +29,7 @@ const NAMES: Record<number, string> = {
   [m.PIN]: 'PIN',
   [m.PINNED]: 'PINNED',
   [m.RETURN]: 'RETURN',
-  [m.RECALL]: 'RECALL',
+  [m.RECALL.kind]: 'RECALL',
 };
 
 let now = 0;
@@ -200,7 +200,7 @@ function take(at: Node, peer: Peer, kind: number, r: ByteReader): void {
   else if (kind === m.PIN) leases.grantor.onPin(peer, r);
   else if (kind === m.PINNED) leases.holder.onPinned(peer, r);
   else if (kind === m.RETURN) leases.grantor.onReturn(peer, r);
-  else leases.holder.onRecall(peer, r);
+  else leases.holder.onRecall(peer, m.RECALL.payload.read(r));
 }
 
 function release(): void {

@@ -25,7 +25,8 @@ interface MembershipView {
   readonly isMember: boolean;
 }
 
-export function send(links: Iterable<Link>, kind: number, bytes: Buffer): void {
+/** Sends a message that is already encoded. */
+export function send(links: Iterable<Link>, { kind }: { kind: number }, bytes: Buffer): void {
   for (const link of links) link.send(kind, bytes, 0, bytes.length);
 }
 

@@ -1,11 +1,13 @@
 // @isolation simulated @quick
 /** Tests that gossip entries merge like a CRDT, that exchanges reach all nodes, and that no departure is forgotten. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import * as fc from 'fast-check';
 import { hash52 } from '../../base/hash.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
-import { type Entry, effectiveMark, type Facts, Gossip, type GossipChange, MARKS, mergeEntries } from './gossip.ts';
+import { DEPARTURES } from '../bus/gossip-format.ts';
+import { departureOf, type Entry, type Facts, Gossip, type GossipChange, mergeEntries } from './gossip.ts';
 
 const idOf = (i: number) => hash52(`node ${i}`).toString(16).padStart(40, '0');
 const small = fc.nat({ max: 3 });
@@ -29,7 +31,7 @@ const facts: fc.Arbitrary<Facts> = fc.record(
 );
 const entry = (id: fc.Arbitrary<number>): fc.Arbitrary<Entry> =>
   fc.record(
-    { id: id.map(idOf), facts, markedIncarnation: small, mark: fc.constantFrom(...MARKS) },
+    { id: id.map(idOf), facts, departedIncarnation: small, departure: fc.constantFrom(...DEPARTURES) },
     { noNullPrototype: true },
   );
 const same = entry(fc.constant(1));
@@ -42,7 +44,7 @@ test('merging is idempotent, commutative and associative, and never goes back', 
       assert.deepEqual(mergeEntries(mergeEntries(a, b), c), mergeEntries(a, mergeEntries(b, c)));
       const ab = mergeEntries(a, b);
       assert.deepEqual(mergeEntries(ab, b), ab);
-      assert.ok(ab.facts.generation >= a.facts.generation && ab.markedIncarnation >= a.markedIncarnation);
+      assert.ok(ab.facts.generation >= a.facts.generation && ab.departedIncarnation >= a.departedIncarnation);
     }),
     { numRuns: 2000 },
   );
@@ -96,7 +98,7 @@ test('after one exchange both nodes have the same entries, and a second exchange
       const versions = (g: Gossip) =>
         g
           .entries()
-          .map((e) => [e.id, e.facts.generation, e.facts.nonce, e.facts.heartbeat, e.markedIncarnation, e.mark]);
+          .map((e) => [e.id, e.facts.generation, e.facts.nonce, e.facts.heartbeat, e.departedIncarnation, e.departure]);
       assert.deepEqual(versions(a), versions(all));
       assert.deepEqual(versions(b), versions(all));
       assert.equal(a.receive(b.digest()).reply, null);
@@ -149,7 +151,7 @@ test('seeds are contacted forever, even if they are down or have departed', () =
   const random = new SeededRandom(1);
   const a = node(1, ['h1:16379', 'h2:16379', 'lost:16379']);
   exchange(a, node(2));
-  a.mark(idOf(2), 'expelled');
+  a.depart(idOf(2), 'expelled');
   const met = new Set<string>();
   for (let i = 0; i < 500; i++) for (const p of a.partners(random)) met.add(p);
   assert.deepEqual([...met].sort(), ['h2:16379', 'lost:16379'], 'and never ourselves');
@@ -159,20 +161,20 @@ test('a node that was expelled learns of it, and returns as a new incarnation', 
   const a = node(1);
   const b = node(2);
   exchange(a, b);
-  a.mark(idOf(2), 'left');
-  a.mark(idOf(2), 'expelled');
-  a.mark(idOf(2), 'left');
-  assert.equal(effectiveMark(a.entry(idOf(2))!), 'expelled');
+  a.depart(idOf(2), 'left');
+  a.depart(idOf(2), 'expelled');
+  a.depart(idOf(2), 'left');
+  assert.equal(departureOf(a.entry(idOf(2))!), 'expelled');
   assert.deepEqual(exchange(a, b), [{ kind: 'expelled' }]);
   b.restart({ ...b.self.facts, generation: 2, nonce: 8, incarnation: 2 });
   const changes = exchange(b, a).map((c) => c.kind);
-  assert.deepEqual(changes, ['restarted', 'marked']);
-  assert.equal(effectiveMark(a.entry(idOf(2))!), 'none');
+  assert.deepEqual(changes, ['restarted', 'departed']);
+  assert.equal(departureOf(a.entry(idOf(2))!), 'none');
   // Merging stale gossip does not bring the expulsion back.
   const old = node(3);
   old.merge({ ...a.entry(idOf(2))!, facts: { ...b.self.facts, generation: 1, incarnation: 1, heartbeat: 99 } });
   exchange(old, a);
-  assert.equal(effectiveMark(a.entry(idOf(2))!), 'none');
+  assert.equal(departureOf(a.entry(idOf(2))!), 'none');
 });
 
 test('a node whose disk was rolled back learns it from its peers', () => {

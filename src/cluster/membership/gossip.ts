@@ -4,7 +4,7 @@
  *
  * An entry has two parts. The *facts* are what a node publishes about itself, such as its addresses. They are versioned
  * by generation, which grows with each start, and by heartbeat, which grows with each change or sign of life. The
- * *departure status* (`Mark`) is set by other nodes, and records that the node has left or was expelled. It is never
+ * *departure status* (`Departure`) is set by other nodes, and records that the node has left or was expelled. It is never
  * downgraded, but applies only to one incarnation of the node's data: a new, empty incarnation starts without it. The
  * higher version of each part wins. Merging is therefore idempotent, commutative and associative, and all nodes
  * converge in whatever order messages arrive.
@@ -15,15 +15,23 @@
  * Gossip carries only the version of the layout (the assignment of partitions to members). It does not decide
  * which nodes are up; `cluster/bus/failure-detector` does.
  */
-import { ByteReader, ByteWriter, readList, TruncatedError, writeList } from '../../base/bytes.ts';
+
+import { ByteReader, TruncatedError } from '../../base/bytes.ts';
+import { bytesFor, type Input } from '../../base/codec.ts';
 import { hash52 } from '../../base/hash.ts';
 import type { Random } from '../../ports/clock.ts';
-import { MAX_MEMBER_FIELD_CHARS, MAX_WEIGHT, NODE_ID_DIGITS, readField } from '../../ring/layout.ts';
+import { MAX_MEMBER_FIELD_CHARS } from '../../ring/layout.ts';
+import {
+  DEPARTURES,
+  GOSSIP_FORMAT,
+  gossipFacts,
+  gossipHistory,
+  gossipMessage,
+  MAX_KNOWN_NODES,
+} from '../bus/gossip-format.ts';
 
 /** A node gossips with a random peer this often, in ms (paper 4.8.1: each second). */
 export const GOSSIP_MS = 1000;
-/** The maximum number of nodes for which gossip keeps an entry. */
-export const MAX_KNOWN_NODES = 16_384;
 /** The probability that a gossip round also contacts a random seed, even one that is already a known peer. */
 export const SEED_CHANCE = 0.1;
 
@@ -56,25 +64,26 @@ export interface Facts {
   readonly leaving: boolean;
 }
 
-/** The departure statuses of a node, from weakest to strongest. The stronger one wins a merge. */
-export const MARKS = ['none', 'left', 'expelled'] as const;
-export type Mark = (typeof MARKS)[number];
+export type Departure = (typeof DEPARTURES)[number];
 
 export interface Entry {
   /** The node id, as 40 hex digits. */
   readonly id: string;
   readonly facts: Facts;
-  /** The last incarnation of the node's data to which the departure status in `mark` applies. */
-  readonly markedIncarnation: number;
-  readonly mark: Mark;
+  /** The last incarnation of the node's data to which `departure` applies. */
+  readonly departedIncarnation: number;
+  readonly departure: Departure;
 }
+
+/** What a digest says about an entry. */
+type Version = Omit<Entry, 'facts'> & { readonly facts: Pick<Facts, 'generation' | 'nonce' | 'heartbeat'> };
 
 /** A change that a peer's gossip message has made to this node's view of the membership. */
 export type GossipChange =
   | { kind: 'node'; entry: Entry }
   /** A known node has restarted, or has moved to other addresses. */
   | { kind: 'restarted' | 'moved'; entry: Entry }
-  | { kind: 'leaving' | 'holding' | 'marked'; entry: Entry }
+  | { kind: 'leaving' | 'holding' | 'departed'; entry: Entry }
   /**
    * Peers know a later generation of this node, or the same generation number from a different start. Either this
    * node's disk was rolled back, or a second server runs on a copy of the disk, at the address `bus`. The caller must
@@ -92,8 +101,8 @@ export interface Received {
 }
 
 /** Returns the node's departure status, or 'none' if the status was set for an earlier incarnation of its data. */
-export function effectiveMark(e: Entry): Mark {
-  return e.markedIncarnation >= e.facts.incarnation ? e.mark : 'none';
+export function departureOf(e: Entry): Departure {
+  return e.departedIncarnation >= e.facts.incarnation ? e.departure : 'none';
 }
 
 // ---------------------------------------------------------------------- merging
@@ -103,7 +112,7 @@ function compareFacts(a: Facts, b: Facts): number {
     a.generation - b.generation ||
     a.nonce - b.nonce ||
     a.heartbeat - b.heartbeat ||
-    compareStrings(factBytes(a), factBytes(b))
+    Buffer.compare(bytesFor(gossipFacts, a), bytesFor(gossipFacts, b))
   );
 }
 
@@ -114,89 +123,19 @@ function compareStrings(a: string, b: string): number {
 /** Merges two entries of the same node. The newer facts and the higher departure status win independently. */
 export function mergeEntries(a: Entry, b: Entry): Entry {
   const facts = compareFacts(a.facts, b.facts) >= 0 ? a.facts : b.facts;
-  const marked = compareMarks(a, b) >= 0 ? a : b;
-  return { id: a.id, facts, markedIncarnation: marked.markedIncarnation, mark: marked.mark };
+  const departed = compareDepartures(a, b) >= 0 ? a : b;
+  return { id: a.id, facts, departedIncarnation: departed.departedIncarnation, departure: departed.departure };
 }
 
-function compareMarks(a: Entry, b: Entry): number {
-  return a.markedIncarnation - b.markedIncarnation || MARKS.indexOf(a.mark) - MARKS.indexOf(b.mark);
+function compareDepartures(a: Version, b: Version): number {
+  return (
+    a.departedIncarnation - b.departedIncarnation || DEPARTURES.indexOf(a.departure) - DEPARTURES.indexOf(b.departure)
+  );
 }
-
-// ---------------------------------------------------------------------- bytes
-
-const scratch = new ByteWriter(512);
-
-function encodeFacts(w: ByteWriter, f: Facts): void {
-  w.varint(f.generation);
-  w.u32(f.nonce);
-  w.varint(f.heartbeat);
-  w.varint(f.incarnation);
-  w.str(f.bus);
-  w.str(f.client);
-  w.str(f.host);
-  w.str(f.zone);
-  w.varint(f.weight);
-  w.varint(f.layoutVersion);
-  w.u53(f.holdsKeys ? 1 : 0);
-  w.u8(f.leaving ? 1 : 0);
-}
-
-function factBytes(f: Facts): string {
-  scratch.reset();
-  encodeFacts(scratch, f);
-  return scratch.latin1();
-}
-
-function decodeFacts(r: ByteReader): Facts {
-  const generation = r.varint();
-  const nonce = r.u32();
-  const heartbeat = r.varint();
-  const incarnation = r.varint();
-  const bus = readField(r);
-  const client = readField(r);
-  const host = readField(r);
-  const zone = readField(r);
-  const weight = r.varint();
-  if (weight > MAX_WEIGHT) throw new TruncatedError();
-  const standing = { layoutVersion: r.varint(), holdsKeys: r.u53() === 1, leaving: r.u8() === 1 };
-  return { generation, nonce, heartbeat, incarnation, bus, client, host, zone, weight, ...standing };
-}
-
-function encodeId(w: ByteWriter, id: string): void {
-  w.bytes(Buffer.from(id, 'hex'));
-}
-
-function decodeId(r: ByteReader): string {
-  return Buffer.from(r.rawStr(NODE_ID_DIGITS / 2), 'latin1').toString('hex');
-}
-
-function encodeEntry(w: ByteWriter, e: Entry): void {
-  encodeId(w, e.id);
-  encodeFacts(w, e.facts);
-  w.varint(e.markedIncarnation);
-  w.u8(MARKS.indexOf(e.mark));
-}
-
-function decodeEntry(r: ByteReader): Entry {
-  const id = decodeId(r);
-  const facts = decodeFacts(r);
-  const markedIncarnation = r.varint();
-  const mark = MARKS[r.u8()];
-  if (mark === undefined) throw new TruncatedError();
-  return { id, facts, markedIncarnation, mark };
-}
-
-const GOSSIP_FORMAT = 1;
-const HISTORY_FORMAT = 1;
-/**
- * The three messages of a gossip exchange. DIGEST lists the versions that the initiator has. ANSWER carries the entries
- * that the initiator lacks and requests those that the responder lacks. ENTRIES carries the requested entries.
- */
-const DIGEST = 0;
-const ANSWER = 1;
-const ENTRIES = 2;
 
 // ---------------------------------------------------------------------- the state machine
+
+const message = (body: Input<typeof gossipMessage>['body']) => bytesFor(gossipMessage, { format: GOSSIP_FORMAT, body });
 
 export class Gossip {
   readonly id: string;
@@ -208,7 +147,7 @@ export class Gossip {
   /** @param facts This node's facts for the current generation. The generation number must already be on disk. */
   constructor(id: string, facts: Omit<Facts, 'heartbeat'>, seeds: readonly string[] = []) {
     this.id = id;
-    this.entriesById.set(id, { id, facts: { ...facts, heartbeat: 0 }, markedIncarnation: 0, mark: 'none' });
+    this.entriesById.set(id, { id, facts: { ...facts, heartbeat: 0 }, departedIncarnation: 0, departure: 'none' });
     this.seeds = [...new Set(seeds)];
   }
 
@@ -250,17 +189,17 @@ export class Gossip {
   }
 
   /** Records that a node's current incarnation has left or was expelled. A status is never replaced by a weaker one. */
-  mark(id: string, mark: Mark): void {
+  depart(id: string, departure: Departure): void {
     const e = this.entriesById.get(id);
     if (e === undefined) return;
-    this.entriesById.set(id, mergeEntries(e, { ...e, markedIncarnation: e.facts.incarnation, mark }));
+    this.entriesById.set(id, mergeEntries(e, { ...e, departedIncarnation: e.facts.incarnation, departure }));
   }
 
   /** Forgets all other nodes, and resets this node's own departure status. */
   clear(): void {
     const { facts } = this.self;
     this.entriesById.clear();
-    this.entriesById.set(this.id, { id: this.id, facts, markedIncarnation: 0, mark: 'none' });
+    this.entriesById.set(this.id, { id: this.id, facts, departedIncarnation: 0, departure: 'none' });
   }
 
   /**
@@ -269,7 +208,9 @@ export class Gossip {
    */
   messageAbout(id: string, by = ''): Buffer | null {
     const e = this.entriesById.get(id);
-    return e === undefined ? null : this.message(ENTRIES, [e], [], by);
+    return e === undefined
+      ? null
+      : message({ kind: 'entries', entries: [e], by: by.slice(0, MAX_MEMBER_FIELD_CHARS) || null });
   }
 
   // ------------------------------------------------------------------ rounds
@@ -283,7 +224,7 @@ export class Gossip {
   partners(random: Random): string[] {
     const own = this.self.facts.bus;
     const peers = this.entries()
-      .filter((e) => e.id !== this.id && effectiveMark(e) === 'none' && e.facts.bus !== '')
+      .filter((e) => e.id !== this.id && departureOf(e) === 'none' && e.facts.bus !== '')
       .map((e) => e.facts.bus);
     const seeds = this.seeds.filter((s) => s !== own);
     const strangers = seeds.filter((s) => !peers.includes(s));
@@ -304,56 +245,35 @@ export class Gossip {
 
   /** Builds the first message of an exchange: each known node's id, facts version and departure status. */
   digest(entries: Iterable<Entry> = this.entriesById.values()): Buffer {
-    const w = new ByteWriter(1024);
-    w.u8(GOSSIP_FORMAT);
-    w.u8(DIGEST);
-    w.varint(this.entriesById.size);
-    for (const e of entries) {
-      encodeId(w, e.id);
-      w.varint(e.facts.generation);
-      w.u32(e.facts.nonce);
-      w.varint(e.facts.heartbeat);
-      w.varint(e.markedIncarnation);
-      w.u8(MARKS.indexOf(e.mark));
-    }
-    return w.toBuffer();
+    return message({ kind: 'digest', versions: [...entries] });
   }
 
   /**
    * Merges a peer's gossip message. Returns the reply to send, if any, and the resulting changes. Throws
    * `TruncatedError` if the message is malformed.
-   * @param mayMark Returns true if the sender is trusted to report that the node `id` has left or was expelled.
+   * @param mayReport Returns true if the sender is trusted to report that the node `id` has left or was expelled.
    */
-  receive(bytes: Buffer, mayMark: (id: string) => boolean = () => true): Received {
-    const r = new ByteReader(bytes);
-    if (r.u8() !== GOSSIP_FORMAT) throw new TruncatedError();
-    const kind = r.u8();
-    if (kind === DIGEST) return this.answerDigest(r);
-    if (kind !== ANSWER && kind !== ENTRIES) throw new TruncatedError();
-    const entries = readList(r, decodeEntry, MAX_KNOWN_NODES);
-    const wanted = kind === ANSWER ? readList(r, decodeId, MAX_KNOWN_NODES) : [];
-    const changes = entries.flatMap((e) =>
-      this.merge(mayMark(e.id) ? e : { ...e, markedIncarnation: 0, mark: 'none' }),
+  receive(bytes: Buffer, mayReport: (id: string) => boolean = () => true): Received {
+    const { body } = gossipMessage.read(new ByteReader(bytes));
+    if (body.kind === 'digest') return this.answerDigest(body.versions);
+    const changes = body.entries.flatMap((e) =>
+      this.merge(mayReport(e.id) ? e : { ...e, departedIncarnation: 0, departure: 'none' }),
     );
-    const by = r.done ? '' : readField(r);
-    const asked = wanted.flatMap((id) => this.entriesById.get(id) ?? []);
-    return { reply: asked.length > 0 ? this.message(ENTRIES, asked, []) : null, changes, by };
+    if (body.kind === 'entries') return { reply: null, changes, by: body.by ?? '' };
+    const entries = body.wanted.flatMap((id) => this.entriesById.get(id) ?? []);
+    return { reply: entries.length > 0 ? message({ kind: 'entries', entries, by: null }) : null, changes, by: '' };
   }
 
   /** Builds the response to a digest, which sends the entries that are newer here and requests those that are older. */
-  private answerDigest(r: ByteReader): Received {
+  private answerDigest(versions: readonly Version[]): Received {
     const send: Entry[] = [];
     const want: string[] = [];
     const named = new Set<string>();
-    const count = r.varint();
-    if (count > MAX_KNOWN_NODES) throw new TruncatedError();
-    for (let i = 0; i < count; i++) {
-      const id = decodeId(r);
-      const generation = r.varint();
-      const nonce = r.u32();
-      const heartbeat = r.varint();
-      const markedIncarnation = r.varint();
-      const mark = r.u8();
+    for (const theirs of versions) {
+      const {
+        id,
+        facts: { generation, nonce, heartbeat },
+      } = theirs;
       named.add(id);
       const own = this.entriesById.get(id);
       if (own === undefined) {
@@ -361,7 +281,7 @@ export class Gossip {
         continue;
       }
       const facts = own.facts.generation - generation || own.facts.nonce - nonce || own.facts.heartbeat - heartbeat;
-      const marks = own.markedIncarnation - markedIncarnation || MARKS.indexOf(own.mark) - mark;
+      const departures = compareDepartures(own, theirs);
       // Two nonces for one generation mean two different starts. The affected node must see the other start's entry
       // before that entry is overwritten, or it could not detect a duplicate of itself.
       const twice = own.facts.generation === generation && own.facts.nonce !== nonce;
@@ -369,22 +289,12 @@ export class Gossip {
         want.push(id);
         continue;
       }
-      if (facts > 0 || marks > 0 || twice) send.push(own);
-      if (facts < 0 || marks < 0) want.push(id);
+      if (facts > 0 || departures > 0 || twice) send.push(own);
+      if (facts < 0 || departures < 0) want.push(id);
     }
     for (const e of this.entriesById.values()) if (!named.has(e.id)) send.push(e);
-    const reply = send.length > 0 || want.length > 0 ? this.message(ANSWER, send, want) : null;
+    const reply = send.length > 0 || want.length > 0 ? message({ kind: 'answer', entries: send, wanted: want }) : null;
     return { reply, changes: [], by: '' };
-  }
-
-  private message(kind: number, entries: Entry[], wanted: string[], by = ''): Buffer {
-    const w = new ByteWriter(1024);
-    w.u8(GOSSIP_FORMAT);
-    w.u8(kind);
-    writeList(w, entries, (e) => encodeEntry(w, e));
-    if (kind === ANSWER) writeList(w, wanted, (id) => encodeId(w, id));
-    if (by !== '') w.str(by.slice(0, MAX_MEMBER_FIELD_CHARS));
-    return w.toBuffer();
   }
 
   /** Merges a received entry into this node's entries, and returns what has changed. */
@@ -404,8 +314,7 @@ export class Gossip {
         this.isSuperseded = true;
         changes.push({ kind: 'superseded', generation: after.facts.generation, bus: e.facts.bus });
       }
-      if (effectiveMark(after) === 'expelled' && effectiveMark(before) !== 'expelled')
-        changes.push({ kind: 'expelled' });
+      if (departureOf(after) === 'expelled' && departureOf(before) !== 'expelled') changes.push({ kind: 'expelled' });
       return changes;
     }
     const was = before.facts;
@@ -414,7 +323,7 @@ export class Gossip {
     if (is.bus !== was.bus || is.client !== was.client) changes.push({ kind: 'moved', entry: after });
     if (is.leaving !== was.leaving) changes.push({ kind: 'leaving', entry: after });
     if (is.holdsKeys !== was.holdsKeys) changes.push({ kind: 'holding', entry: after });
-    if (effectiveMark(after) !== effectiveMark(before)) changes.push({ kind: 'marked', entry: after });
+    if (departureOf(after) !== departureOf(before)) changes.push({ kind: 'departed', entry: after });
     return changes;
   }
 
@@ -422,11 +331,7 @@ export class Gossip {
 
   /** Serializes all entries and the seeds, to be saved in `node.db`. */
   history(): Buffer {
-    const w = new ByteWriter(4096);
-    w.u8(HISTORY_FORMAT);
-    writeList(w, this.seeds, (s) => w.str(s));
-    writeList(w, this.entries(), (e) => encodeEntry(w, e));
-    return w.toBuffer();
+    return bytesFor(gossipHistory, { format: GOSSIP_FORMAT, seeds: this.seeds, entries: this.entries() });
   }
 
   /**
@@ -435,9 +340,7 @@ export class Gossip {
    */
   restore(bytes: Buffer): Entry[] {
     const r = new ByteReader(bytes);
-    if (r.u8() !== HISTORY_FORMAT) throw new TruncatedError();
-    const seeds = readList(r, () => r.str(), MAX_KNOWN_NODES);
-    const entries = readList(r, decodeEntry, MAX_KNOWN_NODES);
+    const { seeds, entries } = gossipHistory.read(r);
     if (!r.done) throw new TruncatedError();
     this.seeds = [...new Set([...this.seeds, ...seeds])];
     for (const e of entries) this.merge(e);

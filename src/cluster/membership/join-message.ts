@@ -1,9 +1,11 @@
 /** The contents of the JOIN RPC, by which a node asks to enter a cluster, and the encoding of its answer. */
+
 import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import type { Member } from '../../ring/layout.ts';
 import type { Charter } from '../../store/identity.ts';
+import { type RingState, ringWithoutN } from '../bus/ring-format.ts';
 import { readTexts, writeTexts } from '../discovery/address-book.ts';
-import { Ring, type RingState, withReplicaCount } from './ring-state.ts';
+import type { Ring } from './ring-state.ts';
 
 export interface JoinRequest {
   /** True if the sender wants to become a member. Otherwise it only needs the cluster's charter and layout. */
@@ -33,7 +35,7 @@ export function writeAnswer(w: ByteWriter, ring: Ring, answer: Omit<JoinAnswer, 
   const { charter } = answer;
   w.str(charter.clusterId);
   w.str(charter.tokenKey);
-  ring.encode(w);
+  ringWithoutN.write(w, ring.state);
   w.str(charter.tokenCluster);
   w.u53(charter.founded);
   w.varint(charter.era);
@@ -47,7 +49,7 @@ export function writeAnswer(w: ByteWriter, ring: Ring, answer: Omit<JoinAnswer, 
 
 export function readAnswer(r: ByteReader): JoinAnswer {
   const [clusterId, tokenKey] = [r.str(), r.str()];
-  const ring = Ring.decode(r);
+  const ring = ringWithoutN.read(r);
   if (ring === null) throw new Error('the layout in the join response has an unknown format');
   const charter = {
     clusterId,
@@ -59,5 +61,5 @@ export function readAnswer(r: ByteReader): JoinAnswer {
     origins: readList(r, () => r.str()),
   };
   const rest = { replacesMember: r.u8() === 1, whyDelayed: r.str(), names: readTexts(r) };
-  return { charter, ...rest, ring: withReplicaCount(ring, r) };
+  return { charter, ...rest, ring: r.done ? ring : { ...ring, n: r.varint() } };
 }

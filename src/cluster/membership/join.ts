@@ -21,12 +21,12 @@ import type { Link } from '../bus/link.ts';
 import { compareClusters } from '../bus/link-policy.ts';
 import { ANSWER, CALL, GOSSIP, RING } from '../bus/messages.ts';
 import { Peer } from '../bus/peers.ts';
+import type { RingState } from '../bus/ring-format.ts';
 import { Rpc } from '../bus/rpc.ts';
 import { ASK_JOIN } from '../bus/rpc-types.ts';
 import { type AcceptorView, ADDRESS_IN_USE, JoinAcceptor } from './join-acceptor.ts';
 import { type JoinAnswer, type JoinRequest, readAnswer } from './join-message.ts';
 import type { MembershipDeps, MembershipOptions } from './membership-deps.ts';
-import type { RingState } from './ring-state.ts';
 
 /** The part of `Membership` that a joining node uses. */
 interface MembershipView extends AcceptorView {
@@ -150,8 +150,9 @@ export class Join {
     const stranger = this.strangers.get(link.nodeId)!;
     if (kind === CALL) this.rpc.onCall(stranger.peer, new ByteReader(bytes)).catch(() => link.destroy());
     else if (kind === ANSWER) this.rpc.onAnswer(stranger.peer, new ByteReader(bytes));
-    else if (kind === GOSSIP && this.areBothFresh(link)) this.membership.onFrame(link, kind, bytes, 0, bytes.length);
-    else if (kind === RING && !stranger.hasCluster) {
+    else if (kind === GOSSIP.kind && this.areBothFresh(link))
+      this.membership.onFrame(link, kind, bytes, 0, bytes.length);
+    else if (kind === RING.kind && !stranger.hasCluster) {
       stranger.hasCluster = true;
       this.nextAsk = 0;
     }

@@ -10,7 +10,7 @@ import { claiming } from '../../ring/claim.ts';
 import type { Layout, Member } from '../../ring/layout.ts';
 import { type Plan, plan as planMoves } from '../../ring/plan.ts';
 import type { Facts, Gossip } from './gossip.ts';
-import { effectiveMark } from './gossip.ts';
+import { departureOf } from './gossip.ts';
 import type { MembershipDeps } from './membership-deps.ts';
 import type { Ring } from './ring-state.ts';
 
@@ -71,7 +71,7 @@ export class LayoutPlanner {
       if (m !== null && (members.has(id) || facts.bus !== '')) members.set(id, m);
     }
     for (const e of this.membership.gossip.entries())
-      if (e.facts.leaving || effectiveMark(e) !== 'none') members.delete(e.id);
+      if (e.facts.leaving || departureOf(e) !== 'none') members.delete(e.id);
     for (const id of without) members.delete(id);
     if (members.size === 0) return null;
     const next = yield* claiming(layout, [...members.values()], {

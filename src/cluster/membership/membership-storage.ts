@@ -10,7 +10,7 @@ import type { AddressBook } from '../discovery/address-book.ts';
 import { seedsText } from '../discovery/seeds.ts';
 import type { Expulsion } from './expulsion.ts';
 import type { Gossip } from './gossip.ts';
-import { type Entry, effectiveMark } from './gossip.ts';
+import { departureOf, type Entry } from './gossip.ts';
 import type { MembershipDeps } from './membership-deps.ts';
 import type { Ring } from './ring-state.ts';
 
@@ -79,7 +79,7 @@ export class MembershipStorage {
    */
   private bookFrom(history: readonly Entry[]): void {
     const own = history.find((e) => e.id === this.membership.self);
-    const others = history.filter((e) => e !== own && effectiveMark(e) === 'none');
+    const others = history.filter((e) => e !== own && departureOf(e) === 'none');
     const hasSameSeeds = seedsText(this.membership.gossip.seeds) === seedsText(this.deps.seeds.list);
     this.membership.addressBook.resume(
       new Map(others.map((e) => [e.id, e.facts.bus])),

@@ -19,11 +19,12 @@ import type { Hello } from '../bus/handshake.ts';
 import type { Link } from '../bus/link.ts';
 import { KNOWN_NODE, type Reason } from '../bus/link-policy.ts';
 import { GOSSIP, RING, RING_NAME } from '../bus/messages.ts';
+import type { RingState } from '../bus/ring-format.ts';
 import { AddressBook } from '../discovery/address-book.ts';
 import { AbsenceWatch } from './absence-watch.ts';
 import { ClusterMerge } from './cluster-merge.ts';
 import { DuplicateNode } from './duplicate-node.ts';
-import { type Entry, effectiveMark, type Facts, GOSSIP_MS, Gossip, type GossipChange } from './gossip.ts';
+import { departureOf, type Entry, type Facts, GOSSIP_MS, Gossip, type GossipChange } from './gossip.ts';
 import { GossipRounds, send } from './gossip-rounds.ts';
 import { Join } from './join.ts';
 import { LastHeard } from './last-heard.ts';
@@ -33,7 +34,7 @@ import { MembershipStorage } from './membership-storage.ts';
 import { OperatorRequests } from './operator-requests.ts';
 import { ownHello } from './own-hello.ts';
 import { ReplicaCount } from './replica-count.ts';
-import { Ring, type RingState } from './ring-state.ts';
+import { Ring } from './ring-state.ts';
 import { SeedLookup } from './seed-lookup.ts';
 
 const STEP_MS = 100;
@@ -135,7 +136,7 @@ export class Membership {
 
   /** True if this node was expelled, stays out, or has stopped serving because another server runs with its node id. */
   get isExpelled(): boolean {
-    return this.staysOut || this.duplicateNode.hasGivenWay || effectiveMark(this.gossip.self) === 'expelled';
+    return this.staysOut || this.duplicateNode.hasGivenWay || departureOf(this.gossip.self) === 'expelled';
   }
 
   /** Stops serving and closes all links until a restart. The peers keep this node as a member that is down. */
@@ -172,13 +173,13 @@ export class Membership {
 
   hasExpelled(id: string): boolean {
     const e = this.gossip.entry(id);
-    return e !== null && effectiveMark(e) === 'expelled';
+    return e !== null && departureOf(e) === 'expelled';
   }
 
   /** Returns true if the node has left the cluster or was expelled, so that it will not return with its data. */
   isGone(id: string): boolean {
     const e = this.gossip.entry(id);
-    return e !== null && effectiveMark(e) !== 'none';
+    return e !== null && departureOf(e) !== 'none';
   }
 
   get self(): string {
@@ -219,7 +220,7 @@ export class Membership {
 
   /** Dials a node at the address in its gossip entry, or stops dialing it if it has left or was expelled. */
   private followAddress(e: Entry): void {
-    if (this.addressBook.note(e.id, effectiveMark(e) === 'none' ? e.facts.bus : '')) this.addressBook.dial();
+    if (this.addressBook.note(e.id, departureOf(e) === 'none' ? e.facts.bus : '')) this.addressBook.dial();
   }
 
   /** Builds a node's record for a layout from its gossip entry. Returns null if the node is unknown. */
@@ -237,8 +238,8 @@ export class Membership {
     this.joining.step();
     // A node that was forgotten holds no keys, so it can join as a new incarnation. Plans would omit the old one.
     const { self } = this.gossip;
-    if (effectiveMark(self) === 'left' && this.ring.isMember(self.id))
-      this.announce({ incarnation: self.markedIncarnation + 1 });
+    if (departureOf(self) === 'left' && this.ring.isMember(self.id))
+      this.announce({ incarnation: self.departedIncarnation + 1 });
   }
 
   private gossipLayout(): void {
@@ -378,15 +379,15 @@ export class Membership {
   }
 
   onFrame(link: Link, kind: number, buf: Buffer, start: number, end: number): void {
-    if (kind === GOSSIP) {
+    if (kind === GOSSIP.kind) {
       const isBelieved = this.believes(link.nodeId, this.gossip.entry(link.nodeId)?.facts.layoutVersion ?? 0);
-      const mayMark = (id: string) =>
+      const mayReport = (id: string) =>
         isBelieved || (id !== this.self && !this.ring.isMember(id) && !this.isGone(link.nodeId));
-      const { reply, changes, by } = this.gossip.receive(Buffer.from(buf.subarray(start, end)), mayMark);
+      const { reply, changes, by } = this.gossip.receive(Buffer.from(buf.subarray(start, end)), mayReport);
       if (reply !== null) send([link], GOSSIP, reply);
       this.onGossipChanges(changes, by || `a member, as node ${link.nodeId.slice(0, 8)} tells`);
-    } else if (kind === RING) {
-      const ring = Ring.fromBytes(new ByteReader(buf, start, end));
+    } else if (kind === RING.kind) {
+      const ring = RING.payload.read(new ByteReader(buf, start, end));
       if (ring === null) return;
       this.onRingFrame(ring, link.nodeId);
       const hash = layoutHash(ring.layout);
@@ -405,10 +406,10 @@ export class Membership {
     for (const c of changes) {
       if (c.kind === 'node' || c.kind === 'moved' || c.kind === 'restarted') {
         this.followAddress(c.entry);
-      } else if (c.kind === 'marked') {
+      } else if (c.kind === 'departed') {
         this.followAddress(c.entry);
-        if (effectiveMark(c.entry) === 'expelled') this.announceExpulsion(c.entry.id, by);
-        else if (effectiveMark(c.entry) === 'left') this.listener?.onGone(c.entry.id);
+        if (departureOf(c.entry) === 'expelled') this.announceExpulsion(c.entry.id, by);
+        else if (departureOf(c.entry) === 'left') this.listener?.onGone(c.entry.id);
       } else if (c.kind === 'superseded') {
         this.lookForTwin(c.bus);
         this.duplicateNode.onSuperseded(c.generation);
@@ -447,7 +448,7 @@ export class Membership {
 
   /** Returns all nodes known to gossip that have neither left nor been expelled. */
   knownNodes(): { id: string; facts: Facts }[] {
-    return this.gossip.entries().filter((e) => effectiveMark(e) === 'none');
+    return this.gossip.entries().filter((e) => departureOf(e) === 'none');
   }
 
   /**
@@ -455,7 +456,7 @@ export class Membership {
    * @param by Who requested the expulsion, for the log.
    */
   expel(id: string, by: string): void {
-    this.gossip.mark(id, 'expelled');
+    this.gossip.depart(id, 'expelled');
     this.addressBook.note(id, '');
     this.addressBook.dial();
     this.announceExpulsion(id, `${by}, at node ${this.self.slice(0, 8)}`);

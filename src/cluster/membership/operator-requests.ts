@@ -44,7 +44,7 @@ export class OperatorRequests {
   /** Marks a non-member as having left, so that this node and, through gossip, all others stop dialing it. */
   forget(id: string): void {
     const { gossip, addressBook, storage } = this.membership;
-    gossip.mark(id, 'left');
+    gossip.depart(id, 'left');
     addressBook.note(id, '');
     addressBook.dial();
     storage.save();

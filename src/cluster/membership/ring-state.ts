@@ -8,38 +8,20 @@
  *
  * N changes only together with the layout (`replica-count.ts`), so such a change moves partitions like any other.
  */
-import { ByteReader, ByteWriter, encode, readList, writeList } from '../../base/bytes.ts';
+
+import { ByteReader } from '../../base/bytes.ts';
+import { bytesFor } from '../../base/codec.ts';
 import { hash52 } from '../../base/hash.ts';
 import type { Engine } from '../../ports/engine.ts';
-import {
-  compareLayouts,
-  decodeLayout,
-  encodeLayout,
-  type Layout,
-  type LayoutName,
-  layoutName,
-} from '../../ring/layout.ts';
+import { compareLayouts, type Layout, type LayoutName, layoutName } from '../../ring/layout.ts';
 import { Preferences } from '../../ring/preference.ts';
+import { type RingState, ringWithoutN, wholeRing } from '../bus/ring-format.ts';
 
-const RING_FORMAT = 1;
 const NOBODY: readonly string[] = [];
 
 /** Returns N - W + 1 for N = `homes`: any this many replicas together hold every write that W have acknowledged. */
 export function fewestWithAll(homes: number, w: number): number {
   return Math.max(1, homes - Math.min(w, homes) + 1);
-}
-
-/** The part of the ring that nodes send to each other and save on disk. */
-export interface RingState {
-  readonly layout: Layout;
-  readonly serving: readonly (readonly string[] | null)[];
-  /** The number of replicas per key under this layout. The files of 0.6.0 and older lack it. */
-  readonly n?: number;
-}
-
-/** Completes a ring state with N, which is the last field of every message that carries a ring. */
-export function withReplicaCount(state: RingState, r: ByteReader): RingState {
-  return r.done ? state : { ...state, n: r.varint() };
 }
 
 export class Ring {
@@ -78,7 +60,7 @@ export class Ring {
   static async load(engine: Pick<Engine, 'getMeta'>, n: number): Promise<Ring> {
     const ring = new Ring(n);
     const saved = await engine.getMeta('ring');
-    const state = saved === null || saved.length === 0 ? null : Ring.fromBytes(new ByteReader(saved));
+    const state = saved === null || saved.length === 0 ? null : wholeRing.read(new ByteReader(saved));
     if (state !== null) ring.merge(state);
     return ring;
   }
@@ -277,56 +259,20 @@ export class Ring {
     return changed ? 'serving' : null;
   }
 
-  /** Serializes the layout, and the former replicas that still serve each moving partition. */
-  encode(w: ByteWriter): void {
-    const layout = this.layout!;
-    w.u8(RING_FORMAT);
-    encodeLayout(w, layout);
-    const names = new Map<string, number>();
-    for (const list of this.serving) for (const id of list ?? NOBODY) if (!names.has(id)) names.set(id, names.size);
-    writeList(w, [...names.keys()], (id) => w.str(id));
-    for (const list of this.serving) {
-      w.varint(list === null ? 0 : list.length + 1);
-      for (const id of list ?? NOBODY) w.varint(names.get(id)!);
-    }
+  /** The part of the ring that is sent and saved. There must be a layout. */
+  get state(): RingState {
+    return { layout: this.layout!, serving: this.serving, n: this.n };
   }
 
-  static decode(r: ByteReader): RingState | null {
-    if (r.u8() !== RING_FORMAT) return null;
-    const layout = decodeLayout(r);
-    const names = readList(r, () => r.str());
-    const serving: (readonly string[] | null)[] = [];
-    for (let p = 0; p < layout.partitions; p++) {
-      const n = r.varint();
-      if (n === 0) {
-        serving.push(null);
-        continue;
-      }
-      const list: string[] = [];
-      for (let i = 1; i < n; i++) list.push(names[r.varint()] ?? '');
-      serving.push(list);
-    }
-    return { layout, serving };
-  }
-
-  /** Serializes the ring state together with N, for the disk and for the message RING. */
+  /** Serializes the ring, for the disk and for the message RING. */
   bytes(): Buffer {
-    const w = new ByteWriter(4096);
-    this.encode(w);
-    w.varint(this.n);
-    return w.toBuffer();
-  }
-
-  /** Reads what `bytes` has written. Returns null if the format is unknown. */
-  static fromBytes(r: ByteReader): RingState | null {
-    const state = Ring.decode(r);
-    return state && withReplicaCount(state, r);
+    return bytesFor(wholeRing, this.state);
   }
 
   /** Returns a hash of the layout and the serving replicas, which is equal on nodes with the same ring state. */
   digest(): number {
     if (this.layout === null) return 0;
-    this.cachedDigest ??= hash52(encode((w) => this.encode(w)).latin1Slice());
+    this.cachedDigest ??= hash52(bytesFor(ringWithoutN, this.state).latin1Slice());
     return this.cachedDigest;
   }
 }

@@ -30,8 +30,8 @@ function pair(isStarting = () => false) {
   const b = make('a', new Map());
   a.peer.link = {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
-      assert.equal(kind, LAGGING);
-      b.laggingPeers.onReport(b.peer, new ByteReader(buf, start, end));
+      assert.equal(kind, LAGGING.kind);
+      b.laggingPeers.onReport(b.peer, LAGGING.payload.read(new ByteReader(buf, start, end)));
       return true;
     },
   } as unknown as Link;

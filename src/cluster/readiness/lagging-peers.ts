@@ -1,17 +1,5 @@
-/**
- * Tracks the nodes that should not coordinate, and shares that list with all peers.
- *
- * The typical case is a node that is reachable again after an outage. It lacks the writes made in the meantime and is
- * busy receiving them, so as a coordinator it would keep clients waiting and have most of its commands rolled back.
- * `AvoidReason` lists the other cases.
- *
- * Each node reports the nodes that it would avoid in an `LAGGING` message, which carries the ids but not the reasons.
- * While any healthy node reports a node, other replicas coordinate that node's keys if they can
- * (`cluster/replication/routes`).
- */
-import { type ByteReader, ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
-import { LAGGING } from '../bus/messages.ts';
+import { LAGGING, sendMessage } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 
 /**
@@ -84,14 +72,11 @@ export class LaggingPeers {
   }
 
   private sendReport(peer: Peer): void {
-    const message = new ByteWriter(64);
-    writeList(message, [...this.ownReport.keys()], (id) => message.str(id));
-    peer.link?.send(LAGGING, message.buf, 0, message.pos);
+    sendMessage(peer.link, LAGGING, [...this.ownReport.keys()]);
   }
 
-  onReport(peer: Peer, message: ByteReader): void {
-    const ids = new Set(readList(message, () => message.str()));
-    if (ids.size > 0) this.peerReports.set(peer.id, ids);
+  onReport(peer: Peer, ids: readonly string[]): void {
+    if (ids.length > 0) this.peerReports.set(peer.id, new Set(ids));
     else this.peerReports.delete(peer.id);
     this.deps.readiness.invalidateRoutes();
   }

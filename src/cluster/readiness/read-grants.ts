@@ -3,17 +3,18 @@
  * `GRANT_MS` it makes no write and accepts none from a third node, unless the lead has first confirmed a *revocation*.
  * Such a write is called *foreign*. Whatever writes asks `admitsWrite` first, and waits if the answer is no.
  *
- * A grant carries a *mark*, which changes after each foreign write. The lead therefore knows whether it may have missed a
+ * A grant carries a *serial*, which changes after each foreign write. The lead therefore knows whether it may have missed a
  * write between two grants.
  *
  * Invariant: a grant ends only by its time or by a confirmed revocation. A closed link proves nothing, because a firewall
  * can close it while the lead still answers reads.
  */
+
 import { assert } from '../../base/assert.ts';
-import { type ByteReader, encode } from '../../base/bytes.ts';
+import type { Output } from '../../base/codec.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
-import { ASK_READ_LEASE, READ_LEASE, READ_LEASE_REVOKED, REVOKE_READ_LEASE } from '../bus/messages.ts';
+import { ASK_READ_LEASE, READ_LEASE, READ_LEASE_REVOKED, REVOKE_READ_LEASE, sendMessage } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
 
@@ -46,7 +47,7 @@ export class ReadGrants {
   private holder: Peer | null = null;
   /** When the latest grant ends, in monotonic ms, or null if it is known to have ended. */
   private until: number | null;
-  private mark: number;
+  private serial: number;
   private hasWritten = false;
   private quietUntil = Number.NEGATIVE_INFINITY;
   /** The number of admitted writes that have yet to be made. */
@@ -57,12 +58,12 @@ export class ReadGrants {
   /** @param hasPeers true if an earlier process of this node may have made a grant, which still binds this one */
   constructor(deps: Deps, hasPeers: boolean) {
     this.deps = deps;
-    // No mark of an earlier process must come again.
-    this.mark = Math.floor(deps.clock.now());
+    // No serial of an earlier process must come again.
+    this.serial = Math.floor(deps.clock.now());
     this.until = hasPeers ? deps.clock.monotonic() + GRANT_MS : null;
-    deps.messages.on(ASK_READ_LEASE, (peer, r) => this.onAsk(peer, r));
-    deps.messages.on(READ_LEASE_REVOKED, (peer, r) => {
-      if (peer === this.holder && r.u53() === this.mark) this.end();
+    deps.messages.on(ASK_READ_LEASE, (peer, request) => this.onAsk(peer, request));
+    deps.messages.on(READ_LEASE_REVOKED, (peer, serial) => {
+      if (peer === this.holder && serial === this.serial) this.end();
     });
   }
 
@@ -108,8 +109,7 @@ export class ReadGrants {
     const { clock, timers } = this.deps;
     const ending = (this.ending = Promise.withResolvers());
     this.stats.waits++;
-    const message = encode((w) => w.u53(this.mark));
-    this.holder?.link?.send(REVOKE_READ_LEASE, message, 0, message.length, 'prompt');
+    sendMessage(this.holder?.link ?? null, REVOKE_READ_LEASE, this.serial, 'prompt');
     // A timer may fire slightly early.
     const wait = () => {
       if (this.ending === ending && this.isBound) timers.after(Math.ceil(this.until! - clock.monotonic()), wait);
@@ -124,19 +124,14 @@ export class ReadGrants {
     this.ending = this.holder = null;
   }
 
-  private onAsk(peer: Peer, r: ByteReader): void {
-    const [terms, ticket] = [r.str(), r.buf.subarray(r.pos, r.end)];
+  private onAsk(peer: Peer, { terms, ticket }: Output<typeof ASK_READ_LEASE.payload>): void {
     // The lead may have dropped a write that it has sent. Its comparison must find that write here.
     this.deps.whenTaken(peer, () => {
       if (!this.mayGrant(peer, terms)) return;
-      if (peer !== this.holder) this.mark++;
+      if (peer !== this.holder) this.serial++;
       this.holder = peer;
       this.until = this.deps.clock.monotonic() + GRANT_MS;
-      const message = encode((w) => {
-        w.u53(this.mark);
-        w.bytes(ticket);
-      });
-      peer.link?.send(READ_LEASE, message, 0, message.length, 'prompt');
+      sendMessage(peer.link, READ_LEASE, { serial: this.serial, ticket }, 'prompt');
     });
   }
 

@@ -7,10 +7,10 @@
  * compared with all its replicas, after grants with the present marks. Whenever this node may have come to lack a write,
  * it begins a new *term*, in which no earlier grant or comparison counts.
  */
-import { type ByteReader, encode } from '../../base/bytes.ts';
+import type { Output } from '../../base/codec.ts';
 import { minOf } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
-import { ASK_READ_LEASE, READ_LEASE, READ_LEASE_REVOKED, REVOKE_READ_LEASE } from '../bus/messages.ts';
+import { ASK_READ_LEASE, READ_LEASE, READ_LEASE_REVOKED, REVOKE_READ_LEASE, sendMessage } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
 import type { Ring } from '../membership/ring-state.ts';
@@ -41,7 +41,7 @@ interface Deps {
 
 /** A grant, with the times until which this node relies on it, on its monotonic clock and on its wall clock. */
 interface Grant {
-  readonly mark: number;
+  readonly serial: number;
   readonly until: number;
   readonly wallUntil: number;
 }
@@ -64,10 +64,10 @@ export class ReadLease {
   constructor(deps: Deps) {
     this.deps = deps;
     this.vouched = new Uint8Array(deps.partitions);
-    deps.messages.on(READ_LEASE, (peer, r) => this.onGrant(peer, r));
-    deps.messages.on(REVOKE_READ_LEASE, (peer, r) => {
+    deps.messages.on(READ_LEASE, (peer, grant) => this.onGrant(peer, grant));
+    deps.messages.on(REVOKE_READ_LEASE, (peer, serial) => {
       this.forget();
-      peer.link?.send(READ_LEASE_REVOKED, r.buf, r.pos, r.end, 'prompt');
+      sendMessage(peer.link, READ_LEASE_REVOKED, serial, 'prompt');
     });
   }
 
@@ -103,25 +103,21 @@ export class ReadLease {
     const { peers, ring, clock } = this.deps;
     this.askAt = now + RENEW_MS;
     if (this.deps.calmLead() !== peers.self) return;
-    const message = encode((w) => {
-      w.str(this.deps.terms());
-      w.u53(this.term);
-      w.f64(now + READ_LEASE_MS);
-      w.f64(clock.wallNow() + READ_LEASE_MS);
-    });
+    const ticket = { term: this.term, until: now + READ_LEASE_MS, wallUntil: clock.wallNow() + READ_LEASE_MS };
+    const request = { terms: this.deps.terms(), ticket };
     for (const id of ring.members)
-      if (id !== peers.self) peers.get(id).link?.send(ASK_READ_LEASE, message, 0, message.length, 'prompt');
+      if (id !== peers.self) sendMessage(peers.get(id).link, ASK_READ_LEASE, request, 'prompt');
   }
 
-  private onGrant(peer: Peer, r: ByteReader): void {
-    const [mark, term, until, wallUntil] = [r.u53(), r.u53(), r.f64(), r.f64()];
+  private onGrant(peer: Peer, { serial, ticket }: Output<typeof READ_LEASE.payload>): void {
+    const { term, until, wallUntil } = ticket;
     const { grants } = this;
     if (!this.isCurrent(term)) return;
-    if ((grants.get(peer)?.mark ?? mark) !== mark) {
+    if ((grants.get(peer)?.serial ?? serial) !== serial) {
       this.forget();
       return;
     }
-    grants.set(peer, { mark, until, wallUntil });
+    grants.set(peer, { serial, until, wallUntil });
     if (grants.size < this.deps.ring.members.length - 1) return;
     this.until = minOf(grants.values().map((grant) => grant.until));
     this.wallUntil = minOf(grants.values().map((grant) => grant.wallUntil));

@@ -69,7 +69,7 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     isBusy,
     hasWork,
   });
-  messages.on(EXCHANGE, (peer, r) => repair.exchanges.onExchange(peer, r));
+  messages.on(EXCHANGE, (peer, frame) => repair.exchanges.onExchange(peer, frame));
   messages.on(CONFIRM, (peer, message) => repair.transfers.onConfirm(peer, message));
   return { hints, trees, repair };
 }

@@ -8,7 +8,8 @@
  */
 
 import { assert } from '../../base/assert.ts';
-import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { bytesFor, type Output } from '../../base/codec.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import { KeyState } from '../../crdt/state/state.ts';
@@ -178,15 +179,10 @@ export class MerkleExchange {
   }
 
   /**
-   * Handles an EXCHANGE frame, which holds the initiator flag, the comparison id, the partition and a payload. An empty
-   * payload means that the peer has finished its repairs or has given up.
+   * Handles an EXCHANGE frame. An empty step means that the peer has finished its repairs or has given up.
    */
-  onExchange(peer: Peer, r: ByteReader): void {
-    const whose = r.u8();
+  onExchange(peer: Peer, { whose, id, p, step: bytes }: Output<typeof EXCHANGE.payload>): void {
     const theirs = whose === MINE;
-    const id = r.varint();
-    const p = r.varint();
-    const bytes = Buffer.from(r.buf.subarray(r.pos, r.end));
     const name = `${theirs ? 't' : 'm'}:${peer.id}:${id}`;
     let s = this.comparisons.get(name);
     if (s === undefined) {
@@ -223,13 +219,9 @@ export class MerkleExchange {
   }
 
   private sendMessage(peer: Peer, whose: number, id: number, p: number, bytes: Buffer): void {
-    const w = new ByteWriter(bytes.length + 16);
-    w.u8(whose);
-    w.varint(id);
-    w.varint(p);
-    w.bytes(bytes);
-    this.stats.bytes += w.pos;
-    peer.link?.send(EXCHANGE, w.buf, 0, w.pos);
+    const frame = bytesFor(EXCHANGE.payload, { whose, id, p, step: bytes });
+    this.stats.bytes += frame.length;
+    peer.link?.send(EXCHANGE.kind, frame, 0, frame.length);
   }
 
   private async process(s: Comparison, effects: ExchangeEffect[]): Promise<void> {

@@ -11,14 +11,12 @@
  * alike. A node that wants a lead then repeats the message LEADS every second, and the other nodes follow for as long
  * as it does.
  */
-import { LEADS } from '../bus/messages.ts';
+import { LEADS, sendMessage } from '../bus/messages.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
 
 /** The number of seconds for which a node follows another node's last LEADS message, if all nodes must agree. */
 const FOLLOW_SECONDS = 3;
-
-const NOTHING = Buffer.alloc(0);
 
 export class SingleCoordinator {
   private readonly ring: Ring;
@@ -59,7 +57,7 @@ export class SingleCoordinator {
     if (this.following > 0) this.following--;
     this.applyMode();
     if (!this.mustAgree() || !this.wantsLead()) return;
-    for (const peer of this.peers.byId.values()) peer.link?.send(LEADS, NOTHING, 0, 0);
+    for (const peer of this.peers.byId.values()) sendMessage(peer.link, LEADS, null);
   }
 
   /** Updates `Ring.hasLead` from the directive, which may have changed, and from the requests for a lead. */

@@ -3,13 +3,13 @@
  * (DIGEST) instead of sending the whole value.
  */
 import { ReplyError, wrongArity } from '../../base/errors.ts';
-import { xxh3 } from '../../base/xxh3.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { deleteKey } from '../core/args.ts';
 import { type CommandContext, family, keyAt, RO_ACCESS } from '../core/command.ts';
 import { CONDITION_WORDS } from '../core/table.ts';
+import { xxh3 } from './xxh3.ts';
 
 const DIGEST_LENGTH = 16;
 

@@ -2,19 +2,16 @@
  * Sends this node's messages to all nodes of its site, and gets the messages that this node has missed from any peer that
  * has them. `kept-messages.ts` explains origins and batches.
  *
- *     MESSAGES        a batch of the sender: u53 previous, u53 last, u8 1 if a message has a name, and its messages
- *                     each is a varint with its number less `previous`, varint connection, channel, text, and its name
- *     MESSAGES_HELD   for each origin its id, and the u53 number up to which the sender has its messages
- *     ASK_MESSAGES    an origin, and the u53 number beyond which the sender wants its messages, also the future ones
- *                     without the number, the sender wants no more of them
- *     OLD_MESSAGES    a part of the response: an origin, u53 `Stream.owed`, u32 age in ms, and a batch
- *                     the part behind the kept batches has no age and no batch, but the u53 `Stream.latest`
+ * MESSAGES carries a batch of the sender: u53 previous, u53 last, u8 1 if a message has a name, and its messages. Each
+ * is a varint with its number less `previous`, the varint connection, the channel, the text, and its name.
  *
  * Invariant: a node takes each origin's batches in order, and skips one only if the peer that it asks has dropped it.
  */
+
 import { ByteReader, ByteWriter, putU53 } from '../../base/bytes.ts';
+import { bytesFor, type Output } from '../../base/codec.ts';
 import type { Link } from '../../cluster/bus/link.ts';
-import { ASK_MESSAGES, MESSAGES, MESSAGES_HELD, OLD_MESSAGES } from '../../cluster/bus/messages.ts';
+import { ASK_MESSAGES, MESSAGES, MESSAGES_HELD, OLD_MESSAGES, sendMessage } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { BatchReader, type Relayed } from './batch-reader.ts';
@@ -27,7 +24,7 @@ const TELL_MS = 100;
 const ASK_MS = 1000;
 /** A batch of this many bytes leaves within its tick, so that a peer delivers it while this node publishes the rest. */
 const FULL_BATCH_BYTES = 16 * 1024;
-const [LAST_AT, NAMED_AT, HEADER_BYTES] = [7, 14, 15];
+const [LAST_AT, NAMED_AT] = [7, 14];
 
 export interface RelayDeps {
   readonly cluster: Pick<Cluster, 'messages' | 'peers' | 'ring'> | null;
@@ -89,9 +86,9 @@ export class MessageRelay {
     this.own = deps.kept.streamOf(deps.self, deps.firstNumber);
     const messages = deps.cluster?.messages;
     messages?.onInPlace(MESSAGES, (peer, buf, start, end) => this.onMessages(peer, buf, start, end));
-    messages?.on(MESSAGES_HELD, (peer, r) => this.onHeld(peer, r));
-    messages?.on(ASK_MESSAGES, (peer, r) => this.onAsked(peer, r));
-    messages?.on(OLD_MESSAGES, (_, r) => this.onOldMessages(r));
+    messages?.on(MESSAGES_HELD, (peer, held) => this.onHeld(peer, held));
+    messages?.on(ASK_MESSAGES, (peer, { origin, beyond }) => this.onAsked(peer, origin, beyond));
+    messages?.on(OLD_MESSAGES, (_, response) => this.onOldMessages(response));
   }
 
   /** Returns the peers that have a link. */
@@ -225,20 +222,16 @@ export class MessageRelay {
   }
 
   private tell(peers: Iterable<Peer>): void {
-    const w = new ByteWriter();
-    for (const [origin, { latest }] of this.deps.kept.streams) {
-      w.str(origin);
-      w.u53(latest);
-    }
-    for (const { link } of peers) link?.send(MESSAGES_HELD, w.buf, 0, w.pos);
+    const held = Array.from(this.deps.kept.streams, ([origin, { latest }]) => [origin, latest] as const);
+    const bytes = bytesFor(MESSAGES_HELD.payload, held);
+    for (const { link } of peers) link?.send(MESSAGES_HELD.kind, bytes, 0, bytes.length);
     this.deps.wake();
   }
 
-  private onHeld(peer: Peer, r: ByteReader): void {
+  private onHeld(peer: Peer, held: Output<typeof MESSAGES_HELD.payload>): void {
     const { self, kept, cluster } = this.deps;
     const { numbers } = this.holdingsOf(peer);
-    while (!r.done) {
-      const [origin, number] = [r.str(), r.u53()];
+    for (const [origin, number] of held) {
       if (origin === self) this.onOwnHeld(number);
       else if (origin === peer.id || cluster!.ring.isMember(origin)) kept.streamOf(origin, number);
       numbers.set(origin, number);
@@ -274,43 +267,32 @@ export class MessageRelay {
     if (holder[0].id !== origin) gives.add(origin);
   }
 
-  private sendAsk(link: Link, origin: string, number: number | null): boolean {
-    const w = new ByteWriter();
-    w.str(origin);
-    if (number !== null) w.u53(number);
+  private sendAsk(link: Link, origin: string, beyond: number | null): boolean {
     this.deps.wake();
-    return link.send(ASK_MESSAGES, w.buf, 0, w.pos);
+    return sendMessage(link, ASK_MESSAGES, { origin, beyond });
   }
 
-  private onAsked(peer: Peer, r: ByteReader): void {
+  private onAsked(peer: Peer, origin: string, beyond: number | null): void {
     const { kept, monotonic } = this.deps;
-    const [origin, now, { link, wants }] = [r.str(), monotonic(), this.holdingsOf(peer)];
+    const [now, { link, wants }] = [monotonic(), this.holdingsOf(peer)];
     wants.delete(origin);
-    if (r.done || !kept.streams.has(origin)) return;
+    if (beyond === null || !kept.streams.has(origin)) return;
     wants.add(origin);
     this.expire(now);
-    for (const batch of kept.beyond(new Map([[origin, r.u53()]])))
+    for (const batch of kept.beyond(new Map([[origin, beyond]])))
       this.sendOld(link, origin, now - batch.at, kept.frameOf(batch));
     this.sendOld(link, origin, 0, null);
   }
 
   private sendOld(link: Link, origin: string, ageMs: number, batch: Buffer | null): void {
     const { owed, latest } = this.deps.kept.streams.get(origin)!;
-    const w = new ByteWriter();
-    w.str(origin);
-    w.u53(owed);
-    if (batch === null) w.u53(latest);
-    else {
-      w.u32(Math.floor(ageMs));
-      w.bytes(batch);
-    }
-    link.send(OLD_MESSAGES, w.buf, 0, w.pos);
+    const part = batch === null ? { latest } : { ageMs: Math.floor(ageMs), batch };
+    sendMessage(link, OLD_MESSAGES, { origin, owed, part });
     this.deps.wake();
   }
 
-  private onOldMessages(r: ByteReader): void {
+  private onOldMessages({ origin, owed, part }: Output<typeof OLD_MESSAGES.payload>): void {
     const { kept, monotonic, onGap } = this.deps;
-    const [origin, owed] = [r.str(), r.u53()];
     const [stream, asked] = [kept.streams.get(origin), this.asked.get(origin)];
     if (stream === undefined) return;
     if (asked !== undefined) asked.at = monotonic();
@@ -318,11 +300,11 @@ export class MessageRelay {
       kept.lose(origin, owed, true);
       onGap();
     }
-    if (r.end - r.pos > HEADER_BYTES) {
-      this.take(origin, r.u32(), r.buf, r.pos, r.end);
+    if ('batch' in part) {
+      this.take(origin, part.ageMs, part.batch, 0, part.batch.length);
       return;
     }
-    stream.latest = Math.max(stream.latest, r.u53());
+    stream.latest = Math.max(stream.latest, part.latest);
     this.asked.delete(origin);
     this.releaseWaiting();
     this.ask(origin);

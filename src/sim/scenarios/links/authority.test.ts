@@ -3,9 +3,11 @@
  * Every message that can remove data, sent by a member, by a stranger, by former members and by a copy. Only the
  * member's has an effect. docs/internals/BUS.md lists the same messages.
  */
+
 import assert from 'node:assert/strict';
 import { ByteWriter } from '../../../base/bytes.ts';
 import * as m from '../../../cluster/bus/messages.ts';
+import { ringWithoutN } from '../../../cluster/bus/ring-format.ts';
 import * as rpc from '../../../cluster/bus/rpc-types.ts';
 import { Gossip } from '../../../cluster/membership/gossip.ts';
 import { Ring } from '../../../cluster/membership/ring-state.ts';
@@ -87,23 +89,23 @@ const MESSAGES: Record<string, Message> = {
     hasEffect: isReaped,
   },
   'GOSSIP with an expulsion': {
-    kind: m.GOSSIP,
+    kind: m.GOSSIP.kind,
     write(w, { world, target, victim }) {
       const { id, facts } = world.parts(target).membership.gossip.entry(victim.server!.nodeId)!;
       const forged = new Gossip(id, facts);
-      forged.mark(id, 'expelled');
+      forged.depart(id, 'expelled');
       w.bytes(forged.messageAbout(id)!);
     },
     hasEffect: ({ world, target, victim }) => world.parts(target).membership.hasExpelled(victim.server!.nodeId),
   },
   'RING without a member': {
-    kind: m.RING,
+    kind: m.RING.kind,
     write(w, { world, target, victim }) {
       const layout = world.parts(target).ring.layout!;
       const ring = new Ring(3);
       const rest = layout.members.filter((x) => x.id !== victim.server!.nodeId);
       ring.advance(claim(layout, rest, { n: 3 }));
-      ring.encode(w);
+      ringWithoutN.write(w, ring.state);
     },
     hasEffect: ({ world, target, victim }) => !world.parts(target).ring.isMember(victim.server!.nodeId),
   },
