@@ -191,7 +191,7 @@ export class Comeback {
     this.past = SETTLED;
     this.isWaiting = false;
     if (!store.identity.isUncompared) return;
-    // If the disk fails, the mark stays, and the next start asks the members again.
+    // If the disk fails, the flag stays, and the next start asks the members again.
     store
       .syncJournal()
       .then(() => this.save({ isUncompared: false }))

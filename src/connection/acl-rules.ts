@@ -76,7 +76,7 @@ export const hasBlanks = (text: string) => /[\0\t-\r ]/.test(text);
 /** Bit flags for the access that a command needs to a key, or that a pattern grants. */
 export const READ = 1;
 export const WRITE = 2;
-const MARKS = ['', '%R', '%W', ''];
+const RIGHTS_PREFIXES = ['', '%R', '%W', ''];
 
 interface KeyPattern {
   readonly pattern: string;
@@ -214,9 +214,10 @@ export class Selector {
 
   private addKeys(rule: string): void {
     if (this.allKeys) throw new BadRule(AFTER_ALL_KEYS);
-    const [whole, marks, pattern = ''] = /^(?:%(R|W|RW|WR))?(?:~(.*))?$/is.exec(rule) ?? [];
+    const [whole, letters, pattern = ''] = /^(?:%(R|W|RW|WR))?(?:~(.*))?$/is.exec(rule) ?? [];
     if (whole === undefined || hasBlanks(pattern)) throw new BadRule(SYNTAX);
-    const may = marks === undefined ? READ | WRITE : (/r/i.test(marks) ? READ : 0) | (/w/i.test(marks) ? WRITE : 0);
+    const may =
+      letters === undefined ? READ | WRITE : (/r/i.test(letters) ? READ : 0) | (/w/i.test(letters) ? WRITE : 0);
     const known = this.keys.get(pattern);
     const prefix = /^([^*?[\\]*)\*$/.exec(pattern)?.[1] ?? null;
     if (known === undefined) this.keys.set(pattern, { pattern, prefix, rights: may });
@@ -275,7 +276,7 @@ export class Selector {
   // ------------------------------------------------------------------ the rules as text
 
   keyRules(): string[] {
-    const rules = [...this.keys.values()].map(({ pattern, rights }) => `${MARKS[rights]}~${pattern}`);
+    const rules = [...this.keys.values()].map(({ pattern, rights }) => `${RIGHTS_PREFIXES[rights]}~${pattern}`);
     // No pattern may follow `~*`, and it allows all that the others allow.
     return this.allKeys || rules.includes('~*') ? ['~*'] : rules;
   }

@@ -33,7 +33,7 @@ export class Session {
   /** The number of requests that the gateway has begun. */
   count = 0;
   isFenced = false;
-  /** The marks of the last write outside of a group, and of the last one that leaves no record. */
+  /** The sequence numbers of the last write outside of a group, and of the last one that leaves no record. */
   lastOrdinary = 0;
   lastUncovered = 0;
   /** True if a script has only read since the last write, which may overtake it on any key. */
@@ -48,18 +48,21 @@ export class Session {
   }
 
   nextStamp(): Stamp {
-    return new Stamp(this.tag, this.serial, markOf(++this.count), this);
+    return new Stamp(this.tag, this.serial, sequenceOf(++this.count), this);
   }
 }
 
-/** Returns the mark of a request. The next mark is that of the write which puts the request's popped items back. */
-export const markOf = (number: number) => 2 * number;
+/**
+ * Returns the sequence number of a request. The next number is that of the write which puts the request's popped items
+ * back.
+ */
+export const sequenceOf = (number: number) => 2 * number;
 
 /** The name of one command of a session. It stays with the command when that is forwarded or runs again. */
 export class Stamp {
   readonly tag: number;
   readonly serial: number;
-  readonly mark: number;
+  readonly sequence: number;
   /** Null on any other node than the gateway. */
   readonly session: Session | null;
   /** True if a missing record will count as proof that the command has had no effect. The gateway decides that. */
@@ -73,24 +76,27 @@ export class Stamp {
   /** The number of messages that the command has published. */
   published = 0;
 
-  constructor(tag: number, serial: number, mark: number, session: Session | null) {
+  constructor(tag: number, serial: number, sequence: number, session: Session | null) {
     this.tag = tag;
     this.serial = serial;
-    this.mark = mark;
+    this.sequence = sequence;
     this.session = session;
     this.isCovered = session === null;
   }
 
   forPart(): Stamp {
-    return Object.assign(new Stamp(this.tag, this.serial, this.mark, this.session), { isCovered: true, isPart: true });
+    return Object.assign(new Stamp(this.tag, this.serial, this.sequence, this.session), {
+      isCovered: true,
+      isPart: true,
+    });
   }
 
   forPutBack(): Stamp {
-    return new Stamp(this.tag, this.serial, this.mark + 1, this.session);
+    return new Stamp(this.tag, this.serial, this.sequence + 1, this.session);
   }
 
   get isPutBack(): boolean {
-    return this.mark % 2 === 1;
+    return this.sequence % 2 === 1;
   }
 
   /** Returns true if a record may hold a reply of this length. */

@@ -57,7 +57,7 @@ export interface Watched {
   readonly db: number;
   readonly key: string;
   /** The key's version token, which `EXEC` compares with the current one (`commands/scripting/watch`). */
-  readonly mark: string;
+  readonly token: string;
   /** The record that the connection holds if the key was missing and this node is alone, and otherwise null. */
   readonly absence: Absence | null;
 }

@@ -43,11 +43,11 @@ export class WatchedKeys {
    * @param mark the key's version token
    * @param absence the record of a missing key, which is then kept for as long as the client watches the key
    */
-  add(client: Client, db: number, key: string, mark: string, absence: Absence | null): void {
+  add(client: Client, db: number, key: string, token: string, absence: Absence | null): void {
     const name = nameOf(db, key);
     if (client.isClosed || client.watched?.has(name)) return;
     if (client.watched === null) this.clientCount++;
-    (client.watched ??= new Map()).set(name, { db, key, mark, absence });
+    (client.watched ??= new Map()).set(name, { db, key, token, absence });
     if (absence !== null) this.absences().hold(absence);
     this.tally.add(name, 1);
     this.memory.add(client, bytesOf(key));

@@ -13,7 +13,7 @@ import type { HostFunction } from './value-writer.ts';
 
 const TYPE_NAMES = ['nil', 'boolean', 'userdata', 'number', 'string', 'table', 'function', 'userdata', 'thread'];
 /** A table whose metatable has this field is an array, even if it is empty. */
-const ARRAY_MARK = '__is_cjson_array';
+const ARRAY_FLAG = '__is_cjson_array';
 
 class Settings {
   sparseConvert = 0;
@@ -212,8 +212,8 @@ export class Cjson {
 
   private isMarkedArray(table: number): boolean {
     const { m } = this;
-    const mark = m.metatable(table) === 0 ? 0 : m.field(m.metatable(table), ARRAY_MARK);
-    return mark !== 0 && (m.type(mark) !== BOOLEAN || m.word(mark) !== 0);
+    const flag = m.metatable(table) === 0 ? 0 : m.field(m.metatable(table), ARRAY_FLAG);
+    return flag !== 0 && (m.type(flag) !== BOOLEAN || m.word(flag) !== 0);
   }
 
   /** Returns what Lua's `#` gives for the table. `lua_objlen` is not exported, so this calls `table.getn`. */
@@ -451,7 +451,7 @@ export class Cjson {
     m.ex.lua_pushvalue(L, -2);
     m.ex.lua_createtable(L, 0, 1);
     m.pushBoolean(L, true);
-    m.ex.lua_setfield(L, -2, m.text(ARRAY_MARK));
+    m.ex.lua_setfield(L, -2, m.text(ARRAY_FLAG));
     m.readOnly(m.word(m.at(L, -1)), true);
     if (m.ex.lua_pcall(L, 2, 0, 0) !== 0) m.raise(L);
   }

@@ -32,7 +32,7 @@ export interface KeyRow {
    * The journal position up to which the row is current: it includes all of its key's records before that position, and
    * none after it. Rows written by 0.3.0 and older have no journal position.
    */
-  mark?: JournalPosition;
+  position?: JournalPosition;
 }
 
 /** A key with its earliest expiry time. */

@@ -18,7 +18,9 @@ import { DATA, JOURNAL, NODE, storeChangedMs } from '../platform/sqlite/files.ts
  */
 const RECORD = 'taken-over';
 const NAMING_DIRECTIVES = ['dbfilename', 'appendfilename', 'appenddirname'];
-/** The end of a file tells its versions apart, because a snapshot ends with its checksum and an append-only file grows. */
+/**
+ * The end of a file tells its versions apart, because a snapshot ends with its checksum and an append-only file grows.
+ */
 const TAIL_BYTES = 4096;
 
 /** Returns the file itself, or the files of a folder. */
@@ -70,8 +72,8 @@ function leftoverAt(directory: string, name: string): Leftover[] {
 }
 
 /**
- * Returns a function that lists the leftovers which are there at the moment. It looks only for the files that were taken
- * over or are there now, so `INFO` never waits for the disk in a directory that Redis has not used.
+ * Returns a function that lists the leftovers which are there at the moment. It looks only for the files that were
+ * taken over or are there now, so `INFO` never waits for the disk in a directory that Redis has not used.
  */
 export function watchLeftovers(directory: string, config: Config): () => Leftover[] {
   const recorded = Object.keys(readRecord(directory));
@@ -82,8 +84,8 @@ export function watchLeftovers(directory: string, config: Config): () => Leftove
 }
 
 /**
- * Throws if Redis has written to its files since Gramme last ran in this directory, as after a return to Redis. Gramme's
- * own data is then probably the older one, but only the operator knows which is to be served.
+ * Throws if Redis has written to its files since Gramme last ran in this directory, as after a return to Redis.
+ * Gramme's own data is then probably the older one, but only the operator knows which is to be served.
  */
 export function expectUnchangedLeftovers(directory: string, config: Config): void {
   const [record, ownMs] = [readRecord(directory), storeChangedMs(directory)];

@@ -39,7 +39,7 @@ const NUMBER_UNITS = 12;
  * The space that a marker needs on its circle. A marker that would touch another is left out; the list still shows its
  * node.
  */
-const MARK_UNITS = 52;
+const LABEL_UNITS = 52;
 /** From one line of words to the next. */
 const LINE_UNITS = 12;
 /** Longer zone names are truncated. */
@@ -100,7 +100,7 @@ export function drawRing({ nodes, partitions, moving, secondsLeft }: RingDrawing
   const marked: number[] = [];
   // The ring is closed, so the last marker may touch the first.
   const isFree = (turn: number) =>
-    marked.every((other) => Math.min(turn - other, 1 + other - turn) * TURN * OUTSIDE >= MARK_UNITS);
+    marked.every((other) => Math.min(turn - other, 1 + other - turn) * TURN * OUTSIDE >= LABEL_UNITS);
   owners.forEach((x, i) => {
     const to = from + x.share;
     const colour = (isMany ? zones.indexOf(x.zone) : i) % COLOURS;

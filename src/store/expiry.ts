@@ -166,11 +166,11 @@ export class Expiry {
         continue;
       }
       if (!timingWheel.next(keys.scope.now)) return false;
-      this.keyCache.eviction.hidden.onCheck(timingWheel.mark);
-      const x = keys.residents.findMarked(timingWheel.hash, timingWheel.db, timingWheel.slot, timingWheel.mark);
+      this.keyCache.eviction.hidden.onCheck(timingWheel.bucketId);
+      const x = keys.residents.findScheduled(timingWheel.hash, timingWheel.db, timingWheel.slot, timingWheel.bucketId);
       if (x === null) continue;
-      if (typeof x === 'number') packed.setMark(x, 0);
-      else x.wheelMark = 0;
+      if (typeof x === 'number') packed.setBucketId(x, 0);
+      else x.bucketId = 0;
       this.unreplicatedRemovals += this.checkKey(x);
     } while (!AHEAD_KEYS.isReachedBy(this.unreplicatedRemovals) && !this.task.mustYield());
     return true;
@@ -417,8 +417,8 @@ export class Expiry {
     const { keys } = this;
     let sum = 0;
     let n = 0;
-    keys.timingWheel.sample(TTL_SAMPLES, (hash, index, slot, mark) => {
-      const x = index === db.index ? keys.residents.findMarked(hash, index, slot, mark) : null;
+    keys.timingWheel.sample(TTL_SAMPLES, (hash, index, slot, bucketId) => {
+      const x = index === db.index ? keys.residents.findScheduled(hash, index, slot, bucketId) : null;
       const deadline = x === null ? 0 : typeof x === 'number' ? keys.packed.deadline(x) : x.deadline;
       if (deadline <= keys.scope.now) return;
       sum += deadline - keys.scope.now;
@@ -441,8 +441,8 @@ export class Expiry {
     }
     const now = this.clock.now();
     const lastCheckAt = Math.max(this.lastCheckAt, now + Math.max(keys.removalRules.settleMs(), AGAIN_MS));
-    keys.timingWheel.eachUpTo(lastCheckAt, (hash, index, slot, mark) => {
-      const x = isAsked(index, slot) ? keys.residents.findMarked(hash, index, slot, mark) : null;
+    keys.timingWheel.eachUpTo(lastCheckAt, (hash, index, slot, bucketId) => {
+      const x = isAsked(index, slot) ? keys.residents.findScheduled(hash, index, slot, bucketId) : null;
       if (x !== null && keys.isHidden(x, now)) n++;
     });
     return n;

@@ -107,9 +107,9 @@ export class KeyReader {
     const seen = new KeyNumbers();
     for (const db of await this.databases())
       for await (const read of this.keysOf(db)) {
-        const mark = 1 + crc32(read.key);
-        if (seen.get(db, read.key) !== mark) yield read;
-        seen.set(db, read.key, mark);
+        const checksum = 1 + crc32(read.key);
+        if (seen.get(db, read.key) !== checksum) yield read;
+        seen.set(db, read.key, checksum);
       }
   }
 

@@ -21,7 +21,7 @@ export const UNFINISHED_MS = 60_000;
 const RENEWAL_COMMANDS = 1000;
 /** The approximate bytes of memory that the target needs for each argument of a part, in addition to its content. */
 const STORED_WORD_BYTES = 20;
-const STAGING_MARK = '.gramme-staging-';
+const STAGING_INFIX = '.gramme-staging-';
 const STAGING_ID_BYTES = 6;
 
 const VANISHED = 'it was evicted, or changed by somebody else, while its parts were written';
@@ -39,7 +39,7 @@ export class RenameLimitError extends Error {
  * renamed.
  */
 export function stagingKeyOf(key: string): string {
-  const start = `${key}${STAGING_MARK}${randomBytes(STAGING_ID_BYTES).toString('hex')}-`;
+  const start = `${key}${STAGING_INFIX}${randomBytes(STAGING_ID_BYTES).toString('hex')}-`;
   const slot = slotOf(key);
   for (let n = 0; ; n++) if (slotOf(start + n) === slot) return start + n;
 }

@@ -25,7 +25,7 @@ import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 
 /** The groups of this many streams are read at once. */
 const STREAMS_AT_ONCE = 100;
-/** The mark of a key that has been written, and has not been read back yet. */
+/** The digest of a key that has been written, and has not been read back yet. */
 const UNREAD = -1;
 const KEPT = 'it has changed at both servers, so the target keeps its own value from now on: compare it';
 
@@ -71,7 +71,7 @@ export class MirroredKeys {
   /** The groups of each stream as they were last copied, by database and key. */
   private readonly streams = new Map<number, Map<string, GroupFacts[]>>();
   /** The digests of the target's keys as the tool has written them. */
-  private readonly marks = new KeyNumbers();
+  private readonly targetDigests = new KeyNumbers();
   /** The digests of the target's keys that others have changed, by database and key. */
   private readonly foreign = new Map<string, number>();
   private readonly withheld = new Set<string>();
@@ -103,19 +103,21 @@ export class MirroredKeys {
     if (hasOnlyExpired) return;
     if (groups === null) this.streams.get(db)?.delete(key);
     else this.streams.set(db, (this.streams.get(db) ?? new Map()).set(key, groups));
-    if (this.target !== null) this.marks.set(db, key, UNREAD);
+    if (this.target !== null) this.targetDigests.set(db, key, UNREAD);
     await this.targetWriter.key(read);
   }
 
-  /** Reads keys of the target: before their copy to find what others have changed, and after it to get their marks. */
+  /**
+   * Reads keys of the target: before their copy to find what others have changed, and after it to get their digests.
+   */
   async inspect(db: number, names: readonly string[]): Promise<void> {
     if (this.target === null) return;
     await this.targetWriter.pipeline.idle();
     for await (const read of this.target.values(db, names)) {
       const { key } = read;
       const { digest, groups } = isMissing(read) ? { digest: 0, groups: null } : digestOf(read);
-      if (this.marks.get(db, key) === UNREAD) this.marks.set(db, key, digest);
-      const isSame = digest === this.marks.get(db, key) || this.noteDeadlines(read, false);
+      if (this.targetDigests.get(db, key) === UNREAD) this.targetDigests.set(db, key, digest);
+      const isSame = digest === this.targetDigests.get(db, key) || this.noteDeadlines(read, false);
       const hasMoved = groups !== null && `${positionsOf(groups)}` !== `${positionsOf(this.streams.get(db)?.get(key))}`;
       if ((isSame && !hasMoved) || mayBeExpiry(read.deadline)) this.foreign.delete(`${db} ${key}`);
       else this.foreign.set(`${db} ${key}`, digest);
@@ -147,7 +149,7 @@ export class MirroredKeys {
   }
 
   private forget(db: number, key: string): void {
-    for (const table of [this.digests, this.marks]) table.set(db, key, 0);
+    for (const table of [this.digests, this.targetDigests]) table.set(db, key, 0);
     this.streams.get(db)?.delete(key);
   }
 

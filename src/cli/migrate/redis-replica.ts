@@ -20,7 +20,7 @@ const ACK_MS = 1000;
 /** The link counts as dead after this many intervals of `ACK_MS` without a byte, as with Redis's `repl-timeout`. */
 const SILENT_ACKS = 60;
 /** The length of the end marker that follows a snapshot whose size the server did not know in advance. */
-const MARK_BYTES = 40;
+const DELIMITER_BYTES = 40;
 
 /** A replica's position in a server's replication stream. */
 export interface Position {
@@ -38,7 +38,7 @@ export class RedisReplica {
   readonly input: ByteStream;
   private readonly spool = new Spool();
   private readonly socket: net.Socket;
-  private hasMark = false;
+  private hasDelimiter = false;
   private hasSnapshot = false;
   /** The replication offset up to which the stream has been consumed. */
   private offset = 0;
@@ -131,7 +131,7 @@ export class RedisReplica {
     if (this.goesOn) return;
     const length = await this.line();
     if (length.startsWith('-')) throw new SourceRefusalError(length.slice(1));
-    this.hasMark = length.startsWith('$EOF:');
+    this.hasDelimiter = length.startsWith('$EOF:');
   }
 
   get position(): Position {
@@ -163,7 +163,7 @@ export class RedisReplica {
 
   /** Yields the bytes that follow the snapshot, until the server closes the connection or `close` is called. */
   async *changes(): AsyncGenerator<Buffer> {
-    if (this.hasMark) await this.input.parse((r) => r.skip(MARK_BYTES));
+    if (this.hasDelimiter) await this.input.parse((r) => r.skip(DELIMITER_BYTES));
     this.hasSnapshot = true;
     this.acknowledge();
     for await (const bytes of this.input.rest()) {

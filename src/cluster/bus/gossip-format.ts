@@ -1,4 +1,6 @@
-/** The bytes of the message GOSSIP, and of the entries that a node saves. `membership/gossip.ts` explains the fields. */
+/**
+ * The bytes of the message GOSSIP, and of the entries that a node saves. `membership/gossip.ts` explains the fields.
+ */
 import {
   bool,
   type Codec,

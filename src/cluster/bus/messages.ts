@@ -77,12 +77,17 @@ export function sendMessage<P extends Codec>(
 export const database: Codec<number, { index: number }> = { write: (w, db) => w.u8(db.index), read: (r) => r.u8() };
 export const layoutName = struct({ version: varint, hash: u53 });
 export const partitionList = list(varint);
-/** What the lead asks a member to repeat in its grant: the lead's term, and when the grant ends on both of its clocks. */
+/**
+ * What the lead asks a member to repeat in its grant: the lead's term, and when the grant ends on both of its clocks.
+ */
 const leaseTicket = struct({ term: u53, until: f64, wallUntil: f64 });
 const oldBatch = struct({ ageMs: u32, batch: tail });
 const oldBatchesEnd = struct({ latest: u53 });
 const U53_BYTES = 7;
-/** A kept batch of MESSAGES with its age, or else the number of the origin's latest message. Only the length tells which. */
+/**
+ * A kept batch of MESSAGES with its age, or else the number of the origin's latest message. Only the length tells
+ * which.
+ */
 const batchOrEnd: Codec<Output<typeof oldBatch | typeof oldBatchesEnd>> = {
   write: (w, part) => ('batch' in part ? oldBatch.write(w, part) : oldBatchesEnd.write(w, part)),
   read: (r) => (r.end - r.pos > U53_BYTES ? oldBatch : oldBatchesEnd).read(r),
@@ -150,7 +155,9 @@ export const OP_SYNC = 5;
 export const OP_BASE = 6;
 /** A change to libraries, which the replica applies if it has accepted the command's writes. */
 export const OP_ATTACHMENT = 7;
-/** A marker at the end of a frame whose writes all free memory, so that a full disk takes them. 0.11.0 can't read it. */
+/**
+ * A marker at the end of a frame whose writes all free memory, so that a full disk takes them. 0.11.0 can't read it.
+ */
 export const OP_REMOVALS = 0;
 /** Flags a conditional write, whose reply depends on the old value. A replica that has newer state refuses it. */
 export const OP_CONDITIONAL = 0x20;
@@ -160,7 +167,7 @@ export const OP_LOOK = 0x20;
 export const OP_HINT = 0x80;
 
 /**
- * Flags the first write of a forwarded command. The command's id and its reply follow. The reply has a mark if the
+ * Flags the first write of a forwarded command. The command's id and its reply follow. The reply has a flag if the
  * command's keys have different home replicas. A session's command has its stamp there (`replication/replicate-frame`).
  */
 export const OP_REQUEST = 0x40;

@@ -191,9 +191,9 @@ export class Renewals {
     if (renewal !== undefined) successor.takeOutput();
   }
 
-  onSwitchFrame(link: Wire, mark: Buffer): void {
+  onSwitchFrame(link: Wire, nonce: Buffer): void {
     const { successor } = link;
-    if (successor === null || !successor.onSwitchFrame(mark)) {
+    if (successor === null || !successor.onSwitchFrame(nonce)) {
       // The other end writes to a connection that has closed here, so frames are lost.
       this.bus.end(link);
       return;

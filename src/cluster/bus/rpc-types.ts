@@ -243,7 +243,7 @@ export const ASK_OUTCOMES = relayedRpc(
 /** Asks which of the sender's sessions the receiver has fenced (`server/sessions/validation`). */
 export const ASK_VALIDATION = rpc(81, u32, struct({ owners: u32, completeForMs: f64, fenced: rest(u32) }));
 /** Records that a session's command is about to have an effect that no write shows (`server/sessions/notes`). */
-export const TELL_BEGUN = rpc(82, struct({ tag: u32, serial: u32, mark: u53 }), nothing);
+export const TELL_BEGUN = rpc(82, struct({ tag: u32, serial: u32, sequence: u53 }), nothing);
 /** Asks a replica to complete the writes that it has from a lost coordinator (`server/forwarding/completion`). */
 export const ASK_COMPLETION = relayedRpc(
   83,

@@ -15,7 +15,7 @@ interface MovingLink extends ConnectionHandler {
   readonly source: Connection;
   successor: Successor | null;
   predecessor: Connection | null;
-  switchOutput(next: Connection, mark: Buffer): void;
+  switchOutput(next: Connection, nonce: Buffer): void;
   switchInput(next: Connection, handshake: Handshake): void;
 }
 
@@ -27,7 +27,7 @@ export class Successor implements Authenticated, ConnectionHandler {
   private readonly link: MovingLink;
   private readonly handshake: Handshake;
   /** The payload of both SWITCH frames, which names this connection: the nonce of its dialler. */
-  private readonly mark: Buffer;
+  private readonly nonce: Buffer;
   /** The input that has arrived before its turn. */
   private readonly held: Buffer[] = [];
   private isWrittenTo = false;
@@ -38,7 +38,7 @@ export class Successor implements Authenticated, ConnectionHandler {
     this.connection = connection;
     this.handshake = handshake;
     this.key = handshake.key;
-    this.mark = Buffer.from(handshake.role === 'dial' ? handshake.nonce : handshake.peerNonce, 'latin1');
+    this.nonce = Buffer.from(handshake.role === 'dial' ? handshake.nonce : handshake.peerNonce, 'latin1');
     connection.handler = this;
   }
 
@@ -46,12 +46,12 @@ export class Successor implements Authenticated, ConnectionHandler {
   takeOutput(): void {
     if (this.isWrittenTo) return;
     this.isWrittenTo = true;
-    this.link.switchOutput(this.connection, this.mark);
+    this.link.switchOutput(this.connection, this.nonce);
   }
 
   /** Handles the other end's SWITCH. Returns false if it names another connection. */
-  onSwitchFrame(mark: Buffer): boolean {
-    if (this.isOldInputOver || !mark.equals(this.mark)) return false;
+  onSwitchFrame(nonce: Buffer): boolean {
+    if (this.isOldInputOver || !nonce.equals(this.nonce)) return false;
     this.isOldInputOver = true;
     const old = this.link.source;
     old.handler = { ...NOBODY, onEnd: () => old.destroy() };

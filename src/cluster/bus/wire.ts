@@ -104,7 +104,7 @@ export interface WireOwner {
     onCloseFrame(wire: Wire, buf: Buffer, start: number, end: number): void;
     onChallengeAnswered(wire: Wire): void;
   };
-  readonly renewals: { renew(link: Wire): void; onSwitchFrame(link: Wire, mark: Buffer): void };
+  readonly renewals: { renew(link: Wire): void; onSwitchFrame(link: Wire, nonce: Buffer): void };
   scheduleFlush(wire: Wire): void;
   end(wire: Wire, gently?: boolean): void;
   onClosedByPeer(wire: Wire): void;
@@ -277,8 +277,8 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   }
 
   /** Writes the send buffer and a SWITCH frame to the present connection, and all later frames to `next`. */
-  switchOutput(next: Connection, mark: Buffer): void {
-    this.queueControlFrame(KIND_SWITCH, mark);
+  switchOutput(next: Connection, nonce: Buffer): void {
+    this.queueControlFrame(KIND_SWITCH, nonce);
     this.write();
     this.connection = next;
     // The old connection may still be writing from these buffers, so they never return to the pool.

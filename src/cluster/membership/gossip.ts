@@ -4,9 +4,9 @@
  *
  * An entry has two parts. The *facts* are what a node publishes about itself, such as its addresses. They are versioned
  * by generation, which grows with each start, and by heartbeat, which grows with each change or sign of life. The
- * *departure status* (`Departure`) is set by other nodes, and records that the node has left or was expelled. It is never
- * downgraded, but applies only to one incarnation of the node's data: a new, empty incarnation starts without it. The
- * higher version of each part wins. Merging is therefore idempotent, commutative and associative, and all nodes
+ * *departure status* (`Departure`) is set by other nodes, and records that the node has left or was expelled. It is
+ * never downgraded, but applies only to one incarnation of the node's data: a new, empty incarnation starts without it.
+ * The higher version of each part wins. Merging is therefore idempotent, commutative and associative, and all nodes
  * converge in whatever order messages arrive.
  *
  * Entries are never deleted, because a node behind a network partition could bring a deleted entry back. Seeds are

@@ -1,3 +1,14 @@
+/**
+ * Tracks the nodes that should not coordinate, and shares that list with all peers.
+ *
+ * The typical case is a node that is reachable again after an outage. It lacks the writes made in the meantime and is
+ * busy receiving them, so as a coordinator it would keep clients waiting and have most of its commands rolled back.
+ * `AvoidReason` lists the other cases.
+ *
+ * Each node reports the nodes that it would avoid in a `LAGGING` message, which carries the ids but not the reasons.
+ * While any healthy node reports a node, other replicas coordinate that node's keys if they can
+ * (`cluster/replication/routes`).
+ */
 import { tunable } from '../../base/tunable.ts';
 import { LAGGING, sendMessage } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';

@@ -3,11 +3,11 @@
  * `GRANT_MS` it makes no write and accepts none from a third node, unless the lead has first confirmed a *revocation*.
  * Such a write is called *foreign*. Whatever writes asks `admitsWrite` first, and waits if the answer is no.
  *
- * A grant carries a *serial*, which changes after each foreign write. The lead therefore knows whether it may have missed a
- * write between two grants.
+ * A grant carries a *serial*, which changes after each foreign write. The lead therefore knows whether it may have
+ * missed a write between two grants.
  *
- * Invariant: a grant ends only by its time or by a confirmed revocation. A closed link proves nothing, because a firewall
- * can close it while the lead still answers reads.
+ * Invariant: a grant ends only by its time or by a confirmed revocation. A closed link proves nothing, because a
+ * firewall can close it while the lead still answers reads.
  */
 
 import { assert } from '../../base/assert.ts';

@@ -1,11 +1,12 @@
 /**
  * Lets the lead answer reads from its own copy, without a confirmation by another replica
- * (docs/internals/REPLICATION.md#a-read-under-a-read-lease). The lead holds a *read lease* while it has a grant of every
- * other member (`read-grants.ts`). It asks for grants only while it serves reads, so an idle cluster sends nothing.
+ * (docs/internals/REPLICATION.md#a-read-under-a-read-lease). The lead holds a *read lease* while it has a grant of
+ * every other member (`read-grants.ts`). It asks for grants only while it serves reads, so an idle cluster sends
+ * nothing.
  *
- * Invariant: the read lease covers a partition only if this node *vouches* for it. That is so once the partition has been
- * compared with all its replicas, after grants with the present marks. Whenever this node may have come to lack a write,
- * it begins a new *term*, in which no earlier grant or comparison counts.
+ * Invariant: the read lease covers a partition only if this node *vouches* for it. That is so once the partition has
+ * been compared with all its replicas, after grants with the present serials. Whenever this node may have come to lack
+ * a write, it begins a new *term*, in which no earlier grant or comparison counts.
  */
 import type { Output } from '../../base/codec.ts';
 import { minOf } from '../../base/lists.ts';
@@ -72,8 +73,8 @@ export class ReadLease {
   }
 
   /**
-   * Returns true if the read lease is valid for a read that has just run, and renews it. A stopped process or a suspended
-   * machine may have received that read much later than the last one, so both clocks are read each time.
+   * Returns true if the read lease is valid for a read that has just run, and renews it. A stopped process or a
+   * suspended machine may have received that read much later than the last one, so both clocks are read each time.
    */
   isValid(): boolean {
     const { clock, ring } = this.deps;

@@ -8,7 +8,8 @@
  *
  *     a write          with OP_HINT, a string: the id of the home replica
  *                      with OP_REQUEST: u32 tag and u53 number of the forwarded command, and a string with its reply
- *                      for a session's command: `SESSION_TAG`, its mark, and a string with u32 tag, u32 serial and reply
+ *                      for a session's command: `SESSION_TAG`, its sequence number, and a string with
+ *                      u32 tag, u32 serial and reply
  *                      the basis (`readBasis`), and the journal record
  *     OP_COMPARE       u8 db, string key, u53 hash of the context
  *     OP_BASE          u8 db, string key, context

@@ -1,6 +1,6 @@
 /** Implements the subcommands of `DYNAMO` by which a client goes on after a lost connection, or takes one over. */
 import { NOT_AN_INTEGER, RESERVED_CHANNEL, ReplyError } from '../../base/errors.ts';
-import { markOf } from '../../connection/stamp.ts';
+import { sequenceOf } from '../../connection/stamp.ts';
 import { CHANNEL, PROGRAM_WRITES } from '../../connection/subscriptions.ts';
 import { Argv } from '../../resp/argv.ts';
 import { integer } from '../core/args.ts';
@@ -47,7 +47,7 @@ function republish(c: CommandContext): void {
   if (refusal !== null) throw new ReplyError(refusal.message);
   if (channel === PROGRAM_WRITES) throw RESERVED_CHANNEL;
   c.out.int(server.channels.audience(CHANNEL, channel));
-  c.publish(CHANNEL, channel, argv.str(6), { session, mark: markOf(number), index, isCopy: true });
+  c.publish(CHANNEL, channel, argv.str(6), { session, sequence: sequenceOf(number), index, isCopy: true });
 }
 
 function resume({ argv, client, server, out }: CommandContext): void {

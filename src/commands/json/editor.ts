@@ -7,11 +7,11 @@ import { OwnError } from '../../base/errors.ts';
 import { DOCUMENT } from '../../crdt/core/kinds.ts';
 import { Document, isInserted } from '../../crdt/documents/document.ts';
 import {
+  DELETION_MARKER,
   END,
   isEmptyContainer,
   itemsOf,
   joinableId,
-  MARK,
   MEMBER,
   PART,
   PREFIX_BYTES,
@@ -168,9 +168,9 @@ export class Editor {
 
   /**
    * Removes members from one container, but not from its twins (concurrent versions of the container).
-   * @param keepsMarks true to keep an emptied part, because its deletion markers may hide members in a twin's text
+   * @param keepsMarkers true to keep an emptied part, because its deletion markers may hide members in a twin's text
    */
-  private removeOwn(members: readonly Value[], keepsMarks: boolean): void {
+  private removeOwn(members: readonly Value[], keepsMarkers: boolean): void {
     const { change, document } = this;
     const byPart = new Map<number, { part: Part; ordinals: Set<number> }>();
     for (const member of members) {
@@ -180,10 +180,10 @@ export class Editor {
         byPart.set(part.first, { part, ordinals: new Set([position]) });
     }
     for (const { part, ordinals } of byPart.values())
-      if (part.field !== null && !keepsMarks && this.isEmptied(part, ordinals)) {
+      if (part.field !== null && !keepsMarkers && this.isEmptied(part, ordinals)) {
         change.remove(part.field);
         for (const field of this.fieldsOver(part)) change.remove(field);
-      } else for (const ordinal of ordinals) change.put(part.at(ordinal).field, MARK);
+      } else for (const ordinal of ordinals) change.put(part.at(ordinal).field, DELETION_MARKER);
   }
 
   /** Yields the fields of the items that may override the members of a part. */
@@ -202,7 +202,7 @@ export class Editor {
    */
   private isEmptied(part: Part, removed: Set<number>): boolean {
     const isRemoved = (ordinal: number) =>
-      removed.has(ordinal) || this.change.get(part.at(ordinal).field)?.data === MARK;
+      removed.has(ordinal) || this.change.get(part.at(ordinal).field)?.data === DELETION_MARKER;
     // A queue is emptied from the front, so checking the last member first usually ends the test at once.
     if (!isRemoved(part.end - 1)) return false;
     for (let ordinal = part.first; ordinal < part.end; ordinal++) if (!isRemoved(ordinal)) return false;

@@ -129,12 +129,12 @@ function positionsOf(fixed: number, first: number, end: number): number[] {
   return positions;
 }
 
-/** Adds keys to the list at the front of the body of a script or transaction. `marks` follow each key. */
-export function withKeys(argv: Argv, more: readonly NeededKey[], marks: readonly string[] = []): Argv {
+/** Adds keys to the list at the front of the body of a script or transaction. `tokens` follow each key. */
+export function withKeys(argv: Argv, more: readonly NeededKey[], tokens: readonly string[] = []): Argv {
   const list: (string | Argv)[] = [argv.str(0), String(argv.int(1) + more.length)];
   for (const [db, key] of more) {
     list.push(String(db), key);
-    for (const mark of marks) list.push(mark);
+    for (const token of tokens) list.push(token);
   }
   list.push(argv.part(2, argv.argc - 2));
   return Argv.from(list);

@@ -26,7 +26,7 @@ import { isFlush, transactionNeedsRehearsal, WAITS_AFTER_FLUSH } from './rehears
 import { withKeys } from './script-body.ts';
 import { NO_SCRIPT } from './script-cache.ts';
 import { TransactionBody } from './transaction-body.ts';
-import { ANY_MARK, isUnchanged, MARKS, marks, watch } from './watch.ts';
+import { ANY_TOKEN, isUnchanged, tokens, WATCH_TOKENS, watch } from './watch.ts';
 
 const NESTED = new ReplyError('ERR MULTI calls can not be nested');
 const NO_MULTI = (name: string) => new ReplyError(`ERR ${name} without MULTI`);
@@ -40,9 +40,9 @@ const TOO_LARGE = new ReplyError(
 const QUEUED_BYTES = 350;
 const QUEUED_ARGUMENT_BYTES = 8;
 
-const BODY_MARK = '|body';
+const BODY_SUFFIX = '|body';
 /** The command that runs in place of EXEC. Its name begins with EXEC as the client wrote it. */
-export const BODY = `exec${BODY_MARK}`;
+export const BODY = `exec${BODY_SUFFIX}`;
 const REFUSED = 'exec|refused';
 const DISK_IS_FULL = discarded(READ_ONLY_DISK.message);
 
@@ -150,8 +150,8 @@ function takeTransaction(c: CommandContext): Argv {
   const watched = client.watched && [...client.watched.values()];
   endTransaction(c);
   if (transaction.hasFailed) throw ABORTED;
-  const list: (string | Argv)[] = [c.argv.str(0) + BODY_MARK, String(watched?.length ?? 0)];
-  for (const { db, key, mark } of watched ?? []) list.push(String(db), key, mark);
+  const list: (string | Argv)[] = [c.argv.str(0) + BODY_SUFFIX, String(watched?.length ?? 0)];
+  for (const { db, key, token } of watched ?? []) list.push(String(db), key, token);
   const changesScripts = transaction.hasScriptCommand || transaction.newScripts !== null;
   const early = changesScripts ? callsBeforeTheirScript(c, transaction) : null;
   for (const { db, argv } of transaction.commands) {
@@ -204,7 +204,7 @@ function body(c: CommandContext): void {
 
 /** Returns EXEC as its client has sent it, for MONITOR. */
 export function execAsSent(body: Argv): Argv {
-  return Argv.from([body.str(0).slice(0, -BODY_MARK.length)]);
+  return Argv.from([body.str(0).slice(0, -BODY_SUFFIX.length)]);
 }
 
 /** Returns the commands of a transaction, in the form in which EXEC runs them. */
@@ -351,7 +351,7 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     getKeys: keysOfBody,
     // Keys that a nested command turned out to need are listed like watched keys, with a version token that always
     // matches.
-    withKeys: (argv, more) => withKeys(argv, more, [ANY_MARK]),
+    withKeys: (argv, more) => withKeys(argv, more, [ANY_TOKEN]),
     onlyReads,
     summary: 'What EXEC becomes.',
     complexity: 'Depends on the commands',
@@ -372,7 +372,7 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     },
   },
   {
-    name: MARKS,
+    name: WATCH_TOKENS,
     internal: 'watch',
     arity: -2,
     flags: ['readonly', 'skip_monitor', 'skip_slowlog'],
@@ -384,6 +384,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     since: '2.2.0',
     complexity: 'O(1) for every key',
     syntax: 'key [key ...]',
-    handler: marks,
+    handler: tokens,
   },
 ]);

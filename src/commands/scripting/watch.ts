@@ -1,7 +1,7 @@
 /**
  * Implements WATCH, and the check that EXEC makes of the watched keys.
  *
- * WATCH records a *version token* (`mark` in the code) for each key: whether the key exists, and the hash of its causal
+ * WATCH records a *version token* for each key: whether the key exists, and the hash of its causal
  * context, which every write changes. EXEC compares the tokens once it has exclusive use of all its keys. If replicas
  * refuse the transaction's own writes, the token has changed too. The client then sees a conflict and retries.
  *
@@ -31,9 +31,9 @@ const WATCH_INSIDE = new ReplyError('ERR WATCH inside MULTI is not allowed');
 /** A version token includes the members of a set that has at most this many. */
 const MAX_MARKED = 512;
 /** The version token that matches every state of a key. */
-export const ANY_MARK = '*';
+export const ANY_TOKEN = '*';
 /** The internal command that returns the version tokens of keys. */
-export const MARKS = 'watch|marks';
+export const WATCH_TOKENS = 'watch|marks';
 /**
  * For this many ms after WATCH, a cluster still has the tombstone of every key that has been deleted since. The margin
  * allows for differences between the nodes' clocks.
@@ -46,15 +46,15 @@ function lookUp({ argv, keys }: CommandContext, db: number, i: number): StoredKe
   return keys.objectOf(keys.databasesByNumber[db], argv.str(i), argv.slot(i, keys.groups));
 }
 
-/** Returns the version token of a key. For a missing key this is the short form, which `takeMarks` extends. */
-function markOf(keys: WritableKeyspace, o: StoredKey | null): string {
+/** Returns the version token of a key. For a missing key this is the short form, which `takeTokens` extends. */
+function tokenOf(keys: WritableKeyspace, o: StoredKey | null): string {
   if (o === null || o.type === NONE) return `-${o?.contextHash() ?? 0}`;
   // The token of an expired key has no hash, because the key's later removal must not count as a change.
   if (!keys.isLive(o)) return '-';
   // A field that has expired is a change even before its removal.
   const expiredFields = countExpiredFields(o, keys.scope.now);
   if (expiredFields > 0) return `${o.contextHash()}/${expiredFields}`;
-  return `${o.contextHash()}${o.type === SET || o.type === ZSET ? membersMark(o) : ''}`;
+  return `${o.contextHash()}${o.type === SET || o.type === ZSET ? membersToken(o) : ''}`;
 }
 
 /**
@@ -62,7 +62,7 @@ function markOf(keys: WritableKeyspace, o: StoredKey | null): string {
  * Gramme, so that the member survives a concurrent removal. Redis does not count that as a write, so WATCH compares the
  * members too.
  */
-function membersMark(o: StoredKey): string {
+function membersToken(o: StoredKey): string {
   const items = o.state!.itemsOf(o.type)!;
   if (items.size > MAX_MARKED) return '';
   let sum = hash52(`${o.type} ${deadlineOf(o)}`);
@@ -78,7 +78,7 @@ function membersMark(o: StoredKey): string {
  */
 function isSame(before: string, now: string): boolean {
   return (
-    before === ANY_MARK ||
+    before === ANY_TOKEN ||
     before === now ||
     (before.startsWith('-') && (now === '-0' || (before === '-' && now.startsWith('-')))) ||
     (before.includes('=') && before.split('=')[1] === now.split('=')[1])
@@ -99,7 +99,7 @@ function nameOf({ server }: CommandContext, { serial }: Absence): string {
  * Returns the version tokens of the command's keys. The long form for a missing key consists of the context's hash, the
  * name of the absence, the time, and the database's flush floor.
  */
-function takeMarks(c: CommandContext): { mark: string; absence: Absence | null }[] {
+function takeTokens(c: CommandContext): { token: string; absence: Absence | null }[] {
   const { argv, keys, db } = c;
   const number = keys.databasesByNumber.indexOf(db);
   // The only member keeps no tombstones, so the time must not vouch for its keys after another node has joined.
@@ -107,21 +107,21 @@ function takeMarks(c: CommandContext): { mark: string; absence: Absence | null }
   keys.absences.makeRoom();
   return Array.from({ length: argv.argc - 1 }, (_, i) => {
     const o = lookUp(c, number, i + 1);
-    if (o !== null && keys.isLive(o)) return { mark: markOf(keys, o), absence: null };
+    if (o !== null && keys.isLive(o)) return { token: tokenOf(keys, o), absence: null };
     const hash = o?.contextHash() ?? 0;
     const absence = keys.absences.begin(number, argv.str(i + 1), hash);
-    return { mark: [`-${hash}`, nameOf(c, absence), time, db.floor].join('@'), absence };
+    return { token: [`-${hash}`, nameOf(c, absence), time, db.floor].join('@'), absence };
   });
 }
 
 /** Returns true if the watched key at position `i` of a transaction's body still matches the token that follows it. */
 export function isUnchanged(c: CommandContext, db: number, i: number): boolean {
   const { argv, keys } = c;
-  const mark = argv.str(i + 1);
+  const token = argv.str(i + 1);
   const o = lookUp(c, db, i);
-  if (!mark.includes('@')) return isSame(mark, markOf(keys, o));
+  if (!token.includes('@')) return isSame(token, tokenOf(keys, o));
   if (o !== null && keys.isLive(o)) return false;
-  const [hashBefore, name, time, floor] = mark.slice(1).split('@');
+  const [hashBefore, name, time, floor] = token.slice(1).split('@');
   const hash = o?.contextHash() ?? 0;
   const absence = keys.absences.find(db, argv.str(i));
   if (absence !== undefined && nameOf(c, absence) === name) return absence.lasts(hash);
@@ -130,8 +130,8 @@ export function isUnchanged(c: CommandContext, db: number, i: number): boolean {
   return keys.scope.now - Number(time) <= TOMBSTONES_STAY_MS && keys.databasesByNumber[db].floor === Number(floor);
 }
 
-export function marks(c: CommandContext): void {
-  arrayOf(takeMarks(c), ({ mark }) => mark)(c.out);
+export function tokens(c: CommandContext): void {
+  arrayOf(takeTokens(c), ({ token }) => token)(c.out);
 }
 
 export function watch(c: CommandContext): void {
@@ -141,15 +141,15 @@ export function watch(c: CommandContext): void {
   const number = client.db;
   server.watchedKeys.mustFit(client, number, names);
   if (server.routing === null || server.routing.cluster.status.isAlone) {
-    for (const [i, { mark, absence }] of takeMarks(c).entries())
-      server.watchedKeys.add(client, number, names[i], mark, absence);
+    for (const [i, { token, absence }] of takeTokens(c).entries())
+      server.watchedKeys.add(client, number, names[i], token, absence);
     c.out.ok();
     return;
   }
   c.defer(
-    server.ask(Argv.from([MARKS, ...names]), number, 2, client).then((reply) => {
+    server.ask(Argv.from([WATCH_TOKENS, ...names]), number, 2, client).then((reply) => {
       if (reply.latin1Slice(0, 1) === '-') throw errorFromText(reply.latin1Slice(1, reply.length - 2));
-      for (const [i, mark] of bulksOf(reply).entries()) server.watchedKeys.add(client, number, names[i], mark, null);
+      for (const [i, token] of bulksOf(reply).entries()) server.watchedKeys.add(client, number, names[i], token, null);
       return (out) => out.ok();
     }),
   );

@@ -10,8 +10,8 @@
 export interface Label {
   readonly id: string;
   /**
-   * Undefined if the nodes do not keep the message. Otherwise '', or the name under which a session may publish it again:
-   * the session, the command's mark, the message's index, and 1 for a copy.
+   * Undefined if the nodes do not keep the message. Otherwise '', or the name under which a session may publish it
+   * again: the session, the command's sequence number, the message's index, and 1 for a copy.
    */
   readonly name: string | undefined;
 }
@@ -36,10 +36,15 @@ export class Heard {
   private numbers: Map<string, number> | null = null;
   /** The kept messages beyond the position, each as its id and its pattern. */
   private readonly recent = new Set<string>();
-  /** Two generations of names: the mark and index of each session's latest original, and each copy by itself. */
+  /**
+   * Two generations of names: the sequence number and index of each session's latest original, and each copy by itself.
+   */
   private names = [new Map<string, number[]>(), new Map<string, number[]>()];
   private namesAgedAt = 0;
-  /** For messages that are not kept, the number of each origin's latest: so far, and on the earlier upstream connections. */
+  /**
+   * For messages that are not kept, the number of each origin's latest: so far, and on the earlier upstream
+   * connections.
+   */
   private readonly latest = new Map<string, number>();
   private earlier: ReadonlyMap<string, number> | null = null;
   private forgetsAt = 0;
@@ -60,7 +65,8 @@ export class Heard {
 
   onPosition(position: string, clock: Clock): void {
     const numbers = new Map(position.split(' ').map(parseId));
-    // For a while, this node may be behind the last one. Any later, its cluster has restarted with a clock that is behind.
+    // For a while, this node may be behind the last one. Any later, its cluster has restarted with a clock that is
+    // behind.
     for (const [origin, number] of clock.now() < this.forgetsAt ? (this.numbers ?? []) : [])
       numbers.set(origin, Math.max(number, numbers.get(origin) ?? 0));
     this.numbers = numbers;
@@ -80,23 +86,29 @@ export class Heard {
     return number <= (this.numbers!.get(origin) ?? 0);
   }
 
-  /** Notes a kept message. Returns true if the subscriber has heard it through this pattern, which is '' for a channel. */
+  /**
+   * Notes a kept message. Returns true if the subscriber has heard it through this pattern, which is '' for a channel.
+   */
   isRepeat({ id, name }: Label, pattern: string): boolean {
     const { recent } = this;
     if (this.isBehind(id) || recent.size === recent.add(`${id} ${pattern}`).size) return true;
     if (!name) return false;
-    const [session, mark, index, isCopy] = name.split(' ');
-    const [ofSession, own] = [`${session} ${pattern}`, `${session}/${mark}/${index} ${pattern}`];
+    const [session, sequence, index, isCopy] = name.split(' ');
+    const [ofSession, own] = [`${session} ${pattern}`, `${session}/${sequence}/${index} ${pattern}`];
     const find = (key: string) => this.names[0].get(key) ?? this.names[1].get(key);
-    const [lastMark, lastIndex] = find(ofSession) ?? [0, 0];
-    const hasOriginal = Number(mark) < lastMark || (Number(mark) === lastMark && Number(index) <= lastIndex);
+    const [lastSequence, lastIndex] = find(ofSession) ?? [0, 0];
+    const hasOriginal =
+      Number(sequence) < lastSequence || (Number(sequence) === lastSequence && Number(index) <= lastIndex);
     if (isCopy === '1' && hasOriginal) return true;
     const hasCopy = find(own) !== undefined;
-    if (!hasOriginal) this.names[0].set(isCopy === '1' ? own : ofSession, [Number(mark), Number(index)]);
+    if (!hasOriginal) this.names[0].set(isCopy === '1' ? own : ofSession, [Number(sequence), Number(index)]);
     return hasCopy;
   }
 
-  /** Notes any other message. Returns true if it is not later than one that an earlier upstream connection has delivered. */
+  /**
+   * Notes any other message. Returns true if it is not later than one that an earlier upstream connection has
+   * delivered.
+   */
   isLate({ id }: Label, clock: Clock): boolean {
     if (id === '') return false;
     const [origin, number] = parseId(id);

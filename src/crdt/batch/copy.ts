@@ -17,8 +17,8 @@ import { shownOf } from '../core/item-counter.ts';
 import type { Item, Items } from '../core/items.ts';
 
 /**
- * The number of values per item in `CopiedLeaf.marks`. They are the item's CRC with a timestamp of 0, the number of
- * bytes that follow the timestamp, and the timestamp's offset in the leaf.
+ * The number of values per item in `CopiedLeaf.itemNumbers`. They are the item's CRC with a timestamp of 0, the number
+ * of bytes that follow the timestamp, and the timestamp's offset in the leaf.
  */
 const NUMBERS_PER_ITEM = 3;
 
@@ -26,7 +26,7 @@ export interface CopiedLeaf {
   /** The leaf's items, encoded as in a replicated write event. */
   readonly event: Buffer;
   readonly leaf: Leaf;
-  readonly marks: Uint32Array;
+  readonly itemNumbers: Uint32Array;
   /** The size of the items in bytes, counted in the same way as `KeyState.bytes`. */
   readonly bytes: number;
 }
@@ -133,21 +133,21 @@ export class SlicedCopy {
  * @param dot the encoded dot for the new items, with the actor set and the timestamp still 0
  */
 export function copiedLeafOf(event: Buffer, count: number, dot: Buffer): CopiedLeaf {
-  const marks = new Uint32Array(count * NUMBERS_PER_ITEM);
+  const itemNumbers = new Uint32Array(count * NUMBERS_PER_ITEM);
   const most = 1 + DOT_BYTES + lengthBytes(event.length + DOT_BYTES + 1);
   const leaf = Leaf.ofSize(event.length + count * most, count);
   const r = new ByteReader(event);
   let bytes = 0;
-  for (let i = 0; i < marks.length; i += NUMBERS_PER_ITEM) {
+  for (let i = 0; i < itemNumbers.length; i += NUMBERS_PER_ITEM) {
     x.read(r, 0);
     bytes += x.fieldEnd - x.fieldAt + x.auxBytes + x.end - x.dataAt;
     const rest = 1 + DOT_BYTES + x.end - x.payloadAt;
     const at = leaf.openRecord(x.fieldEnd - x.start + lengthBytes(rest) + rest);
-    marks[i] = crcOfParts(event, x, dot, 0);
-    marks[i + 1] = x.end - x.payloadAt;
-    marks[i + 2] = writePlain(leaf.buffer, at, event, x, rest, dot, 0) + ACTOR_BYTES;
+    itemNumbers[i] = crcOfParts(event, x, dot, 0);
+    itemNumbers[i + 1] = x.end - x.payloadAt;
+    itemNumbers[i + 2] = writePlain(leaf.buffer, at, event, x, rest, dot, 0) + ACTOR_BYTES;
   }
-  return { event, leaf, marks, bytes };
+  return { event, leaf, itemNumbers, bytes };
 }
 
 export function bulkOf(pieces: readonly CopiedLeaf[]): BulkItems {
@@ -167,16 +167,16 @@ function timestampLeaves(pieces: readonly CopiedLeaf[], hlc: number): LoadedLeav
   const loaded = { leaves: [] as Leaf[], count: 0, bytes: 0, sum: 0 };
   let after = -1;
   let change = 0;
-  for (const { leaf, marks, bytes } of pieces) {
+  for (const { leaf, itemNumbers, bytes } of pieces) {
     const { buffer } = leaf;
-    for (let i = 0; i < marks.length; i += NUMBERS_PER_ITEM) {
-      if (marks[i + 1] !== after) {
-        after = marks[i + 1];
+    for (let i = 0; i < itemNumbers.length; i += NUMBERS_PER_ITEM) {
+      if (itemNumbers[i + 1] !== after) {
+        after = itemNumbers[i + 1];
         change = changes.get(after) ?? crcChange(timestamp, after);
         changes.set(after, change);
       }
-      loaded.sum = addHash(loaded.sum, spread52((marks[i] ^ change) >>> 0));
-      const at = marks[i + 2];
+      loaded.sum = addHash(loaded.sum, spread52((itemNumbers[i] ^ change) >>> 0));
+      const at = itemNumbers[i + 2];
       buffer[at] = a;
       buffer[at + 1] = b;
       buffer[at + 2] = c;

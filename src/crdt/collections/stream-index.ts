@@ -546,7 +546,7 @@ export function hasUndelivered(items: Items, group: Group): boolean {
  * Returns a version token that changes whenever the stream's entries or its groups' progress change, that is, whenever
  * a blocked reader might get a different result.
  */
-export function progressMark(items: Items): string {
+export function progressToken(items: Items): string {
   const length = lengthOf(items);
   const newest = length > 0 ? items.at(items.size - 1)!.hlc : 0;
   return `${length} ${removedCountOf(items)} ${newest} ${indexOfStream(items).progress}`;

@@ -23,7 +23,7 @@ export type StreamId = string;
 const U64 = 2n ** 64n;
 export const MAX_U64 = U64 - 1n;
 /** In a cluster, a generated sequence number modulo this value is a hash that identifies the generating node. */
-const ACTOR_MARKS = 2 ** 24;
+const ACTOR_OFFSETS = 2 ** 24;
 
 /** An encoded id starts with this value plus the byte length of its ms part, so entries sort after all metadata. */
 const ENTRY_FIRST_BYTE = 0x80;
@@ -125,16 +125,16 @@ export function idBefore(id: StreamId): StreamId | null {
  * @param actor this node's actor, which is hashed into the sequence number; 0 on a single node
  */
 export function generateId(last: StreamId, ms: IdPart, fixed: boolean, actor: number): StreamId | null {
-  const step = actor === 0 ? 1 : ACTOR_MARKS;
-  const mark = actor === 0 ? 0 : hash32(actorName(actor)) % step;
+  const step = actor === 0 ? 1 : ACTOR_OFFSETS;
+  const offset = actor === 0 ? 0 : hash32(actorName(actor)) % step;
   const lastMs = numberAt(last, 0);
-  if (ms > lastMs) return makeId(ms, mark);
+  if (ms > lastMs) return makeId(ms, offset);
   if (fixed && ms < lastMs) return null;
   const seq = numberAt(last, secondAt(last, 0));
-  if (typeof seq === 'number') return makeId(lastMs, seq - (seq % step) + step + mark);
-  const next = seq - (seq % BigInt(step)) + BigInt(step + mark);
+  if (typeof seq === 'number') return makeId(lastMs, seq - (seq % step) + step + offset);
+  const next = seq - (seq % BigInt(step)) + BigInt(step + offset);
   if (next < U64) return makeId(lastMs, next);
-  return fixed || lastMs === MAX_U64 ? null : makeId(BigInt(lastMs) + 1n, mark);
+  return fixed || lastMs === MAX_U64 ? null : makeId(BigInt(lastMs) + 1n, offset);
 }
 
 // ---------------------------------------------------------------------- entries

@@ -108,14 +108,14 @@ const JSON_NUMBERS = { add: addNumbers, subtract: subtractNumbers, isNumber };
 
 const isInDocument = (field: string) => field.startsWith(DOCUMENT_ITEMS);
 const numbersOf = (field: string) => (isInDocument(field) ? JSON_NUMBERS : DECIMALS);
-const isMark = ({ field, data }: Entry) => data === '' && isInDocument(field);
+const isDeletionMarker = ({ field, data }: Entry) => data === '' && isInDocument(field);
 
 /**
  * Artificial timestamps for the number in a JSON document's text and for the marker of a removed member. They are so
  * low that any real write wins over both.
  */
 const TEXT_TIMESTAMP = 1;
-const MARK_TIMESTAMP = 2;
+const MARKER_TIMESTAMP = 2;
 
 /** Returns a field's entries, preceded by an artificial base entry for the number in the JSON document's text. */
 export function withTextBase(field: string, number: string, head: Entry | null): Entry {
@@ -174,7 +174,7 @@ function decodeSums(e: Entry): Sums {
   const { actor, hlc } = e;
   const base = isScored(e.field) ? scoreText(e.num) : e.data;
   const sums: Sums = isOnlyRecords(e) || isBound(e) ? noSums() : { actor, hlc, base, runs: new Map(), step: undefined };
-  if (isMark(e) && !isOnlyRecords(e)) sums.hlc = MARK_TIMESTAMP;
+  if (isDeletionMarker(e) && !isOnlyRecords(e)) sums.hlc = MARKER_TIMESTAMP;
   if (e.aux === '') return sums;
   const r = ByteReader.latin1(e.aux);
   if (r.u8() === GIVEN_BASE) {
@@ -225,7 +225,7 @@ export function shownOf(head: Entry): ShownItem {
   const all = listOf(head);
   const latest =
     all
-      .filter((e) => !isOnlyRecords(e) && !isMark(e))
+      .filter((e) => !isOnlyRecords(e) && !isDeletionMarker(e))
       .sort(compareWrites)
       .at(-1) ?? head;
   if (all.every((e) => e.aux === '' && !isBound(e)))
@@ -264,7 +264,7 @@ function sumOf(head: Entry, all: readonly Entry[]): string {
     return scoreText(counting.reduce((n, { sum, seen }) => n + (Number(sum) - Number(seen)), score));
   }
   const { add, subtract, isNumber } = numbersOf(head.field);
-  const isMarked = hlc === MARK_TIMESTAMP;
+  const isMarked = hlc === MARKER_TIMESTAMP;
   // If the base value is not a number, the increments stay in the state, but clients see only the base value.
   if (isMarked ? counting.length === 0 : !isNumber(base)) return base;
   if (!isInDocument(head.field)) return counting.reduce((n, { sum, seen }) => subtract(add(n, sum), seen), base);

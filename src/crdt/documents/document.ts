@@ -17,10 +17,10 @@ import { hasOnlyPlainEntries, shownOf, withTextBase } from '../core/item-counter
 import type { Items } from '../core/items.ts';
 import { numberAt } from '../core/list-position.ts';
 import {
+  DELETION_MARKER,
   INSERTED,
   isStub,
   lengthOf,
-  MARK,
   MEMBER,
   PART,
   PLACE_GAP,
@@ -125,7 +125,7 @@ export class Document implements Tree<Value> {
     const { field } = head;
     const base = hasOnlyPlainEntries(head) ? null : this.baseOf(container, field);
     const { data, num } = shownOf(base === null ? head : withTextBase(field, base, head));
-    if (data === MARK) return null;
+    if (data === DELETION_MARKER) return null;
     const name = isObject(container.text) ? field.slice(SUFFIX_AT) : '';
     const position = name !== '' ? num : isInserted(field) ? ordinalsBefore(field) - 0.5 : u32At(field, SUFFIX_AT);
     const value = Value.ofItem(field, data, container, name, position);

@@ -11,7 +11,7 @@
  * The field of an overlay item is its container's prefix, followed by one of these:
  *
  * - `MEMBER`, and a member's name or an array element's ordinal. The item holds the member's current value. Empty data
- *   is a *deletion marker* (`MARK`), which hides the member in the text.
+ *   is a *deletion marker* (`DELETION_MARKER`), which hides the member in the text.
  * - `INSERTED`, and a position identifier as in `crdt/collections/list`. The item is an added array element.
  * - `PART`, a first ordinal and a number of members. The item holds the offset and the text of these members.
  *
@@ -38,7 +38,7 @@ const PART_BYTES = 1024;
 
 export const ROOT = DOCUMENT_ITEMS;
 export const [INSERTED, MEMBER, PART, END] = 'impq';
-export const MARK = '';
+export const DELETION_MARKER = '';
 
 const ID_BYTES = ACTOR_BYTES + 7;
 export const U32_BYTES = 4;

@@ -12,7 +12,17 @@ import { hasOnlyPlainEntries, listOf, shownOf } from '../core/item-counter.ts';
 import type { Item, Items, ShownItem } from '../core/items.ts';
 import { copyEntry } from '../state/state.ts';
 import { Document } from './document.ts';
-import { idIn, isWeak, MARK, PART, PREFIX_BYTES, plainData, ROOT, sharedId, withoutWeakness } from './layout.ts';
+import {
+  DELETION_MARKER,
+  idIn,
+  isWeak,
+  PART,
+  PREFIX_BYTES,
+  plainData,
+  ROOT,
+  sharedId,
+  withoutWeakness,
+} from './layout.ts';
 import type { Value } from './value.ts';
 
 /**
@@ -23,7 +33,7 @@ export function shownBesideWeak(head: Entry): ShownItem | null {
   if (head.field[PREFIX_BYTES] === PART) return null;
   const all = listOf(head);
   const others = all.filter(({ data }) => !isWeak(data));
-  if (others.length === all.length || others.every(({ data }) => data === MARK)) return null;
+  if (others.length === all.length || others.every(({ data }) => data === DELETION_MARKER)) return null;
   return shownOf(others.map(copyEntry).reduce((next, e) => Object.assign(e, { next })));
 }
 

@@ -4,7 +4,7 @@
  * into *parts*, and an *ordinal* is a member's index in the original text.
  */
 import type { Items } from '../core/items.ts';
-import { ALL_ORDINALS, END, isStub, MARK, MEMBER, ordinalsOf, PART, u32 } from './layout.ts';
+import { ALL_ORDINALS, DELETION_MARKER, END, isStub, MEMBER, ordinalsOf, PART, u32 } from './layout.ts';
 import { Names, type Outline, Outlines, Spans } from './outline.ts';
 import { Part, type Value } from './value.ts';
 
@@ -117,7 +117,7 @@ export class Texts {
     if (rank === end) return;
     this.looks += end - rank;
     this.items.walk(rank, 1, ({ field, data }) => {
-      spans.set(...ordinalsOf(field), data !== MARK);
+      spans.set(...ordinalsOf(field), data !== DELETION_MARKER);
       return ++rank < end;
     });
   }

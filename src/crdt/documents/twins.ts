@@ -18,11 +18,11 @@ import type { Items } from '../core/items.ts';
 import { copyEntry } from '../state/state.ts';
 import {
   ALL_ORDINALS,
+  DELETION_MARKER,
   INSERTED,
   isJoinable,
   isStub,
   isWeak,
-  MARK,
   MEMBER,
   PART,
   PREFIX_BYTES,
@@ -92,7 +92,7 @@ export function joinedMember(document: DocumentView, container: Value, suffix: s
     const numbers = new Set(places.map(({ inText }) => inText?.text ?? '').filter(isNumber));
     if (!hasOnlyPlainEntries(head)) for (const n of [...numbers].reverse()) head = withTextBase(own.field, n, head);
     const { data, num } = shownOf(head);
-    if (data === MARK) return null;
+    if (data === DELETION_MARKER) return null;
     // A member's index in a twin's text is meaningless in the visible text, so prefer its index in the visible text.
     const position = num >= ALL_ORDINALS ? num : (own.inText?.position ?? Math.floor(num) + 0.5);
     value = Value.ofItem(own.field, data, container, isObject(container.text) ? suffix : '', position);

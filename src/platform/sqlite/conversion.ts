@@ -19,10 +19,10 @@ import { asideName, type DataFiles, hasLog, JOURNAL, longSuffixes, OLD_GROUPS, O
 import type { GroupFiles } from './group-files.ts';
 import type { NodeFile } from './node-file.ts';
 import { HIGH_WATER_SUFFIX, readOldGroupLogs, readOldJournal } from './old-logs.ts';
-import { SYNC_MARK_SUFFIX } from './sync-mark.ts';
+import { SYNCED_END_SUFFIX } from './synced-end.ts';
 
 /** What may follow the name of a SQLite file in the names of the files that belong to it. */
-export const SUFFIXES = ['-wal', '-shm', HIGH_WATER_SUFFIX, SYNC_MARK_SUFFIX, ''];
+export const SUFFIXES = ['-wal', '-shm', HIGH_WATER_SUFFIX, SYNCED_END_SUFFIX, ''];
 
 export class Conversion {
   private readonly files: DataFiles;

@@ -67,8 +67,8 @@ async function put(engine: Engine, rows: readonly Row[], placeOf = placeIn(NO_GR
 async function expectRows(engine: Engine, rows: readonly Row[], placeOf: (key: string) => number): Promise<void> {
   const found: Row[] = [];
   for (const db of DATABASES)
-    for (const { pos, key, deadline, state, spread, mark } of await engine.range(db, 0, POSITIONS, 100_000)) {
-      assert.deepEqual([key, pos, mark], [key, placeOf(key), { batch: 7, offset: 9 }]);
+    for (const { pos, key, deadline, state, spread, position } of await engine.range(db, 0, POSITIONS, 100_000)) {
+      assert.deepEqual([key, pos, position], [key, placeOf(key), { batch: 7, offset: 9 }]);
       const entries = (spread ? await engine.entries(db, pos, key) : []).map(({ payload }) => payload.latin1Slice());
       found.push({ db, key, deadline, state: state.latin1Slice(), entries });
     }

@@ -416,7 +416,7 @@ export function keysIn(bytes: Buffer): KeyRow[] {
     // A row may lack a checksum only if it is so old that it has no journal position either.
     if (mix === null ? batch === 0 : mix === mixOf(db, deadline, spread, batch, offset)) {
       const row: KeyRow = { db, pos, key, deadline, spread: spread === 1, state };
-      if (batch > 0) row.mark = { batch, offset };
+      if (batch > 0) row.position = { batch, offset };
       rows.push(row);
       continue;
     }

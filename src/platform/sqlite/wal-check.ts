@@ -24,15 +24,15 @@ const PAGE_SIZES = [512, 1024, 2048, 4096, 8192, 16_384, 32_768, 65_536];
 /**
  * Says when a log was fsynced.
  * - `each-commit`: each transaction was fsynced before the next one began.
- * - `sometimes`: only the log's sync mark says how much was fsynced.
- * - `unknown`: a release up to 0.8.0 wrote the log, and kept no sync mark.
+ * - `sometimes`: only the log's synced end says how much was fsynced.
+ * - `unknown`: a release up to 0.8.0 wrote the log, and kept no synced end.
  */
 export type Syncing = 'each-commit' | 'sometimes' | 'unknown';
 
 export interface LogHistory {
   readonly syncing: Syncing;
-  /** The log's sync mark (`sync-mark`), which may be of an earlier generation. */
-  readonly mark: LogPosition | null;
+  /** The log's synced end (`synced-end`), which may be of an earlier generation. */
+  readonly syncedEnd: LogPosition | null;
   /** The size of the file's pages, which is needed if the header is damaged. */
   readonly pageBytes: number;
 }
@@ -58,21 +58,21 @@ export interface BadFrame {
 type Tallies = Map<string, { all: number; commits: number }>;
 
 /** Examines a log. Returns null if it is missing or has no header yet. */
-export function checkLog(file: string, { syncing, mark, pageBytes }: LogHistory): Promise<LogState | null> {
+export function checkLog(file: string, { syncing, syncedEnd, pageBytes }: LogHistory): Promise<LogState | null> {
   return withLog(file, async (read) => {
     const header = await readHeader(read);
     if (header.isBlank) return null;
     const readable = header.isSound ? (await findLastCommit(read, header)).end : 0;
     const pages = PAGE_SIZES.includes(header.pageBytes) ? header.pageBytes : pageBytes;
     const rest = await tallySalts(read, header, pages, Math.max(readable, HEADER_BYTES));
-    const salts = latestGeneration(header, rest, mark);
+    const salts = latestGeneration(header, rest, syncedEnd);
     // The database has all of an earlier generation. Reading only its first frames would bring old pages back.
     const end = salts === header.salts ? readable : 0;
     const lostCommits = rest.get(salts)?.commits ?? 0;
     const isDamaged =
       syncing === 'unknown'
         ? (await findBadFrameIn(read)) !== null
-        : (mark?.salts === salts && end < mark.end) || (syncing === 'each-commit' && lostCommits > 1);
+        : (syncedEnd?.salts === salts && end < syncedEnd.end) || (syncing === 'each-commit' && lostCommits > 1);
     return { salts, end, readable, fileBytes: fs.statSync(file).size, lostCommits, isDamaged };
   });
 }
@@ -90,10 +90,10 @@ async function tallySalts(read: Reader, header: Header, pageBytes: number, from:
 }
 
 /** Returns the salts of the latest generation that has left a trace in the log. */
-function latestGeneration(header: Header, tallies: Tallies, mark: LogPosition | null): string {
+function latestGeneration(header: Header, tallies: Tallies, syncedEnd: LogPosition | null): string {
   const found = [...tallies.keys()];
   // Without a sound header, salts are believed only if they stand in two places.
-  const isConfirmed = (salts: string) => tallies.get(salts)!.all > 1 || salts === mark?.salts;
+  const isConfirmed = (salts: string) => tallies.get(salts)!.all > 1 || salts === syncedEnd?.salts;
   const first = header.isSound ? header.salts : (found.find(isConfirmed) ?? header.salts);
   return found.reduce((latest, salts) => (isLater(salts, latest) ? salts : latest), first);
 }

@@ -31,7 +31,7 @@ const nameIn = (files: Files, log: string) => [...files.keys()].find((name) => n
 const bytesIn = (files: Files, log: string) => files.get(nameIn(files, log))!;
 const withBytes = (files: Files, log: string, bytes: Buffer): Files => new Map(files).set(nameIn(files, log), bytes);
 const contentOf = (n: number, bytes = 3000) => Buffer.alloc(bytes, `<content ${n}>`);
-const isSideFile = (name: string) => /-(synced|shm)$|\.mark$/.test(name);
+const isSideFile = (name: string) => /-(synced|shm)$|\.syncedEnd$/.test(name);
 let starts = 0;
 
 /** An engine that is used as a store uses it. */
@@ -294,18 +294,18 @@ longTest('a new generation of a write-ahead log may be in any state, even its he
   await expectDamage(t, withHole(synced, await sync(), DATA_LOG), DATA_LOG);
 });
 
-test('the sync mark is the same if SQLite does not tell the length of the log', async (t) => {
+test('the synced end is the same if SQLite does not tell the length of the log', async (t) => {
   const node = await Node.start(t, 'everysec');
   const { all } = Handle.prototype;
-  const marked = async () => {
+  const stored = async () => {
     await node.commit(1, 2, 3);
     await node.engine.syncRows();
     const { files } = node;
     assert.equal(Number(String(files.get('data.db-synced')).split(' ')[1]), files.get(DATA_LOG)!.length);
   };
-  await marked();
+  await stored();
   t.mock.method(Handle.prototype, 'all', function (this: Handle, sql: string, ...params: unknown[]) {
     return sql.includes('NOOP') ? Promise.reject(new Error('SQLITE_LOCKED')) : all.call(this, sql, ...params);
   });
-  await marked();
+  await stored();
 });

@@ -21,21 +21,21 @@ import {
   storedPageBytes,
 } from './files.ts';
 import { syncFile } from './sync-file.ts';
-import { SyncMark } from './sync-mark.ts';
+import { SyncedEnd } from './synced-end.ts';
 import { checkLog, type LogState, type Syncing } from './wal-check.ts';
 
 export class WalRecovery {
   private readonly files: DataFiles;
   private readonly name: string;
   private readonly file: string;
-  private readonly mark: SyncMark;
+  private readonly syncedEnd: SyncedEnd;
 
   /** @param name the name of the SQLite file */
   constructor(files: DataFiles, name: string) {
     this.files = files;
     this.name = name;
     this.file = path.join(files.directory, `${name}-wal`);
-    this.mark = new SyncMark(path.join(files.directory, name));
+    this.syncedEnd = new SyncedEnd(path.join(files.directory, name));
   }
 
   /**
@@ -65,7 +65,7 @@ export class WalRecovery {
     const journal = path.join(this.files.directory, OLD_JOURNAL);
     const pageBytes =
       this.name === OLD_JOURNAL ? ((await storedPageBytes(journal)) ?? OLD_JOURNAL_PAGE_BYTES) : DATA_PAGE_BYTES;
-    const state = await checkLog(this.file, { syncing, mark: await this.mark.read(), pageBytes });
+    const state = await checkLog(this.file, { syncing, syncedEnd: await this.syncedEnd.read(), pageBytes });
     // `node.db` is open already, because it holds the lock. So what SQLite has read of its log can't be taken back.
     const hasReadTooMuch = this.name === NODE && state !== null && state.readable > state.end;
     return hasReadTooMuch ? { ...state, end: state.readable, isDamaged: true } : state;
@@ -83,7 +83,7 @@ export class WalRecovery {
     );
   }
 
-  /** Keeps a copy of a log with a hole, because damage behind a mark that is too low looks the same. */
+  /** Keeps a copy of a log with a hole, because damage behind a synced end that is too low looks the same. */
   private async reportPowerCut({ end, lostCommits }: LogState): Promise<void> {
     const { files, name } = this;
     const aside = asideName(`${name}-wal`, 'unsynced');
@@ -104,11 +104,11 @@ export class WalRecovery {
   private async end(state: LogState): Promise<void> {
     if (state.isDamaged) await this.reportDamage(state);
     else if (state.lostCommits > 0) await this.reportPowerCut(state);
-    const marked = await this.mark.read();
-    if (marked?.salts === state.salts && marked.end === state.end && state.fileBytes === state.end) return;
-    // The mark must never point behind the end of the log, or the next start would report the same damage again.
-    if (marked?.salts === state.salts && marked.end > state.end) {
-      await this.mark.remove();
+    const stored = await this.syncedEnd.read();
+    if (stored?.salts === state.salts && stored.end === state.end && state.fileBytes === state.end) return;
+    // The synced end must never point behind the end of the log, or the next start would report the same damage again.
+    if (stored?.salts === state.salts && stored.end > state.end) {
+      await this.syncedEnd.remove();
       await syncDirectory(this.files.directory);
     }
     const log = await fs.promises.open(this.file, 'r+');
@@ -118,7 +118,7 @@ export class WalRecovery {
     } finally {
       await log.close();
     }
-    await this.mark.write(state);
-    await this.mark.close();
+    await this.syncedEnd.write(state);
+    await this.syncedEnd.close();
   }
 }

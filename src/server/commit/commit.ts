@@ -169,9 +169,9 @@ export class Commit {
       if (client.peer !== null) client.peer.holdsReplies = true;
       // The replicas know the write only by the name of its forwarding, and it may reach no other node than the
       // gateway.
-      if (stamp !== null) cluster.replyCache.record(stamp.tag, stamp.serial, stamp.mark, BEGUN, UNSURE);
+      if (stamp !== null) cluster.replyCache.record(stamp.tag, stamp.serial, stamp.sequence, BEGUN, UNSURE);
     } else if (stamp !== null)
-      request = { tag: stamp.tag, serial: stamp.serial, id: stamp.mark, reply: recorded!, piggyback: null };
+      request = { tag: stamp.tag, serial: stamp.serial, id: stamp.sequence, reply: recorded!, piggyback: null };
     const sent = cluster.fanOut.replicate(this.current, request, keysRead);
     runner.keys.scope.isConditional = false;
     if (sent !== null) {

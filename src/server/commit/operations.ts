@@ -264,7 +264,8 @@ export class Operations {
       if (op.state !== WAITING) continue;
       transition(op, ANSWERED);
       const { stamp, recordedReply } = op;
-      if (recordedReply !== null) this.replyCache.record(stamp!.tag, stamp!.serial, stamp!.mark, FINAL, recordedReply);
+      if (recordedReply !== null)
+        this.replyCache.record(stamp!.tag, stamp!.serial, stamp!.sequence, FINAL, recordedReply);
       op.stamp = op.recordedReply = null;
       op.lateReply?.confirm();
       op.lateReply = null;

@@ -65,7 +65,7 @@ export function overtakenReads(
       if (places.some(({ slot }) => keys.remoteChanges.had(slot, op.remoteChangesSeen))) continue;
       const reply = output.unsentReply(quorumBatch, op.start, op.end);
       if ((bytes += reply.length) > MAX_OVERTAKEN_BYTES) continue;
-      reads.push({ mark: op.stamp.mark, reply });
+      reads.push({ sequence: op.stamp.sequence, reply });
       for (const place of others) checked!.push(place);
     }
   }

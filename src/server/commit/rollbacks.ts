@@ -324,7 +324,7 @@ export class Rollbacks {
       // Only a forwarded write of a session has been recorded as begun.
       const { stamp, tag, recordedReply } = run.op;
       if (recordedReply !== null && tag !== 0)
-        this.cluster.replyCache.record(stamp!.tag, stamp!.serial, stamp!.mark, UNDONE, UNSURE);
+        this.cluster.replyCache.record(stamp!.tag, stamp!.serial, stamp!.sequence, UNDONE, UNSURE);
       if (isOvertaken(run)) this.fail(run.op, run.placeholder, OVERTAKEN);
       else if (run.op.reruns >= MAX_RERUNS && run.quorumBatch.skippedBy !== null)
         this.fail(run.op, run.placeholder, NO_ROOM);

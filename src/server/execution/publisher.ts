@@ -11,7 +11,7 @@ import type { Published } from '../../cluster/consensus/protocol.ts';
 import type { Client } from '../../connection/client.ts';
 import type { Kind } from '../../connection/subscriptions.ts';
 import type { Server } from '../../services/context.ts';
-import { BEGIN, END, type Mark, NO_CONNECTION } from '../../services/pubsub/pubsub.ts';
+import { BEGIN, type Boundary, END, NO_CONNECTION } from '../../services/pubsub/pubsub.ts';
 import type { MessageName } from '../../services/pubsub/repeats.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isInternal } from './internal-client.ts';
@@ -100,7 +100,7 @@ export class Publisher {
     return this.endMarker === null ? this.published : [...this.published, this.endMarker];
   }
 
-  private sending(kind: Kind | Mark, channel: string, message: string, name?: MessageName): () => void {
+  private sending(kind: Kind | Boundary, channel: string, message: string, name?: MessageName): () => void {
     const { client, server } = this.command;
     if (!isInternal(client) || client.originPeer === null || breaks.publishesWhereRun) {
       const source = {

@@ -16,7 +16,7 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
-import { progressMark } from '../../crdt/collections/stream-index.ts';
+import { progressToken } from '../../crdt/collections/stream-index.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { NONE, STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -66,7 +66,7 @@ interface Waiter {
   wokenAt: number;
   /** True if its command has run since the waiter last registered. It then takes nothing until it registers again. */
   hasRun: boolean;
-  /** The stream's version token (`progressMark`) when this waiter was last woken, or '' if there is none. */
+  /** The stream's version token (`progressToken`) when this waiter was last woken, or '' if there is none. */
   versionToken: string;
 }
 
@@ -307,7 +307,7 @@ export class Waiters {
     // A group read that finds nothing still writes to the stream, to record its consumer. The version token ignores
     // such writes, so that readers do not keep waking one another.
     let stream = type === STREAM ? o.state!.itemsOf(STREAM)! : null;
-    const versionToken = stream === null || stream.isPartial || this.isAlone ? '' : progressMark(stream);
+    const versionToken = stream === null || stream.isPartial || this.isAlone ? '' : progressToken(stream);
     const now = this.now();
     for (const waiter of list.values()) {
       if (left <= 0 && list.streamReaders === 0) return;

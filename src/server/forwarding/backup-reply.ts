@@ -45,7 +45,7 @@ export function recordedReply(reply: Buffer, messages: readonly Published[]): Bu
 
 /** A read that a write of its session has overtaken (`server/commit/overtaken-reads`). */
 export interface OvertakenRead {
-  readonly mark: number;
+  readonly sequence: number;
   readonly reply: Buffer;
 }
 
@@ -60,8 +60,8 @@ export function withReads(recorded: Buffer, { reads, written }: EarlierReads): B
   if (reads.length + written.length === 0 || recorded.length === 0) return recorded;
   const w = new ByteWriter(HEADER_BYTES + 4 * written.length + recorded.length);
   w.u8(WITH_READS);
-  writeList(w, reads, ({ mark, reply }) => {
-    w.u53(mark);
+  writeList(w, reads, ({ sequence, reply }) => {
+    w.u53(sequence);
     w.str(reply.latin1Slice());
   });
   writeList(w, written, (hash) => w.u32(hash));
@@ -72,7 +72,7 @@ export function withReads(recorded: Buffer, { reads, written }: EarlierReads): B
 export function splitReads(recorded: Buffer): [earlier: EarlierReads, rest: Buffer] {
   if (recorded[0] !== WITH_READS) return [NO_READS, recorded];
   const r = new ByteReader(recorded, 1);
-  const reads = readList(r, () => ({ mark: r.u53(), reply: Buffer.from(r.str(), 'latin1') }));
+  const reads = readList(r, () => ({ sequence: r.u53(), reply: Buffer.from(r.str(), 'latin1') }));
   return [{ reads, written: readList(r, () => r.u32()) }, recorded.subarray(r.pos)];
 }
 

@@ -128,7 +128,7 @@ export class FencedCommands {
       if (outcome !== 'again') {
         if (outcome === 'unknown') this.sender.stats.inDoubt++;
         const [earlier, backup] = outcome === 'unknown' ? [NO_READS, null] : splitReads(outcome);
-        for (const { mark, reply } of earlier.reads) told.set(own(mark), reply);
+        for (const { sequence, reply } of earlier.reads) told.set(own(sequence), reply);
         for (const hash of earlier.written) hashes.add(own(hash));
         for (const key of keys) written.add(own(key));
         const isUnlisted = forwarded.usesAnyKey && earlier.written.length === 0;
@@ -138,7 +138,7 @@ export class FencedCommands {
         this.sender.onRanAtPeer(forwarded, backup === null ? MAY_BE_DONE : forwarded.adoptBackup(backup));
         continue;
       }
-      const reply = forwarded.stamp?.isPart === false ? told.get(own(forwarded.stamp.mark)) : undefined;
+      const reply = forwarded.stamp?.isPart === false ? told.get(own(forwarded.stamp.sequence)) : undefined;
       const isWritten = (key: string) => written.has(own(key)) || hashes.has(own(hash32(key)));
       const isOvertaken = scripted.has(forwarded.connection!) || keys.some(isWritten);
       if (reply !== undefined) this.sender.deliverReply(forwarded, reply);

@@ -209,7 +209,7 @@ export class GroupCommands {
   private receiptsOf(request: Request | null, stamp: Stamp | null, reply: Buffer | null): readonly Receipt[] {
     const forwarded = request === null ? null : this.receiptOf(request, reply);
     if (stamp === null) return forwarded === null ? NO_RECEIPTS : [forwarded];
-    const id = { tag: stamp.tag, sequence: stamp.mark, connection: stamp.serial };
+    const id = { tag: stamp.tag, sequence: stamp.sequence, connection: stamp.serial };
     const own = this.receiptOf(id, reply !== null && stamp.keeps(reply.length) ? reply : null);
     return forwarded === null ? [own] : [forwarded, own];
   }
@@ -265,8 +265,8 @@ export class GroupCommands {
     group.add(changes, onOutcome, receipts, writerOf(client));
   }
 
-  private recordRead({ tag, serial, mark, isPart }: Stamp, reply: Buffer): void {
-    if (!isPart && reply.length <= SMALL_REPLY_BYTES.value) this.replyCache.record(tag, serial, mark, READ, reply);
+  private recordRead({ tag, serial, sequence, isPart }: Stamp, reply: Buffer): void {
+    if (!isPart && reply.length <= SMALL_REPLY_BYTES.value) this.replyCache.record(tag, serial, sequence, READ, reply);
   }
 
   /**

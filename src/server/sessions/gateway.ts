@@ -33,9 +33,9 @@ export const NOT_OFFERED = new ReplyError(
 );
 /**
  * The id under which the reply cache records that a session has closed. The ids of a session's other records are the
- * marks of its commands, and this id is higher than any of them.
+ * sequence numbers of its commands, and this id is higher than any of them.
  */
-const LAST_MARK = 2 ** 52;
+const LAST_SEQUENCE = 2 ** 52;
 const NOTE_RETRY_MS = 100;
 const MAX_SERIAL = 2 ** 32 - 1;
 
@@ -116,7 +116,7 @@ export class Gateway implements SessionGate {
     client.session = null;
     this.clients.delete(session.serial);
     this.lastClosedAt = session.closedAt = this.runner.clock.monotonic();
-    this.records.replyCache.record(this.tag, session.serial, LAST_MARK, CLOSED, Buffer.from(String(session.count)));
+    this.records.replyCache.record(this.tag, session.serial, LAST_SEQUENCE, CLOSED, Buffer.from(String(session.count)));
   }
 
   private kill(serial: number): void {
@@ -181,7 +181,7 @@ export class Gateway implements SessionGate {
     }
     // Without this record, the gateway's own report proves that the items were not put back.
     if (session !== null && stamp.isPutBack)
-      this.records.replyCache.record(session.tag, session.serial, stamp.mark, READ, UNSURE);
+      this.records.replyCache.record(session.tag, session.serial, stamp.sequence, READ, UNSURE);
     if (session !== null) this.classify(stamp, session, command, argv);
     // A transaction without keys has no record. But its messages may have been published again since a fence.
     if (!stamp.isCovered && !(command.publishes && session!.coverage === EVERYTHING)) return 'run';
@@ -210,8 +210,8 @@ export class Gateway implements SessionGate {
     });
   }
 
-  onEmptyHanded({ tag, serial, mark, session }: Stamp): void {
-    if (session!.coverage === EVERYTHING) this.records.replyCache.record(tag, serial, mark, EMPTY_HANDED, UNSURE);
+  onEmptyHanded({ tag, serial, sequence, session }: Stamp): void {
+    if (session!.coverage === EVERYTHING) this.records.replyCache.record(tag, serial, sequence, EMPTY_HANDED, UNSURE);
   }
 
   private classify(stamp: Stamp, session: Session, command: Command, argv: Argv): void {
@@ -225,8 +225,8 @@ export class Gateway implements SessionGate {
     const isRepublished = command.name === 'publish' || command.name === 'republish';
     stamp.isCovered = isRecorded || isMixed;
     if (!command.mayReplicate || isLogged || (isRepublished && session.coverage === EVERYTHING)) return;
-    session.lastOrdinary = Math.max(session.lastOrdinary, stamp.mark);
-    if (!isRecorded) session.lastUncovered = Math.max(session.lastUncovered, stamp.mark);
+    session.lastOrdinary = Math.max(session.lastOrdinary, stamp.sequence);
+    if (!isRecorded) session.lastUncovered = Math.max(session.lastUncovered, stamp.sequence);
   }
 
   /** Keeps a write of a void session from running. If its client can send it again, that client sees no error. */
@@ -251,7 +251,7 @@ export class Gateway implements SessionGate {
       stamp.note = 'needed';
       return true;
     }
-    this.records.replyCache.record(stamp.tag, stamp.serial, stamp.mark, BEGUN, UNSURE);
+    this.records.replyCache.record(stamp.tag, stamp.serial, stamp.sequence, BEGUN, UNSURE);
     return false;
   }
 
@@ -262,10 +262,10 @@ export class Gateway implements SessionGate {
     const { group } = runner.groupGuard;
     if (group !== null && cluster?.groups.at(group.slot)) return;
     if (end > start && recordedStamp(stamp, command.blocks, buf, start) === null) return;
-    const { tag, serial, mark } = stamp;
+    const { tag, serial, sequence } = stamp;
     const { replyCache } = this.records;
     if (command.mayReplicate)
-      replyCache.record(tag, serial, mark, FINAL, buf, start, stamp.keeps(end - start) ? end : start);
-    else if (end - start <= SMALL_REPLY_BYTES.value) replyCache.record(tag, serial, mark, READ, buf, start, end);
+      replyCache.record(tag, serial, sequence, FINAL, buf, start, stamp.keeps(end - start) ? end : start);
+    else if (end - start <= SMALL_REPLY_BYTES.value) replyCache.record(tag, serial, sequence, READ, buf, start, end);
   }
 }

@@ -6,7 +6,7 @@
 import { denialOf } from '../../commands/core/acl-check.ts';
 import { rightsOf } from '../../commands/core/permission.ts';
 import type { Client } from '../../connection/client.ts';
-import { markOf } from '../../connection/stamp.ts';
+import { sequenceOf } from '../../connection/stamp.ts';
 import { CHANNEL, PROGRAM_WRITES } from '../../connection/subscriptions.ts';
 import type { Verdict } from '../../services/context.ts';
 import type { Runner } from '../execution/runner.ts';
@@ -43,7 +43,7 @@ export function publishLostMessages({ server, table }: Runner, client: Client, r
       ? requests.slice(unit.first, unit.last + 1).flatMap(spelledOut)
       : messagesIn(verdicts[unit.last]);
     for (const [index, { channel, message }] of (messages ?? []).entries()) {
-      const name = { session, mark: markOf(first + unit.last), index, isCopy: true };
+      const name = { session, sequence: sequenceOf(first + unit.last), index, isCopy: true };
       server.channels.publish(CHANNEL, channel, message, { connection: client.id, stamp: client.stamp, name });
     }
   }

@@ -16,20 +16,20 @@ export class Notes {
 
   constructor(cluster: Cluster) {
     this.cluster = cluster;
-    cluster.rpc.on(TELL_BEGUN, (_, { tag, serial, mark }) => this.take(tag, serial, mark));
+    cluster.rpc.on(TELL_BEGUN, (_, { tag, serial, sequence }) => this.take(tag, serial, sequence));
   }
 
-  private take(tag: number, serial: number, mark: number): void {
+  private take(tag: number, serial: number, sequence: number): void {
     if (this.cluster.fences.hasSession(tag, serial)) throw new Error('the session is fenced');
-    this.cluster.replyCache.record(tag, serial, mark, BEGUN, UNSURE);
+    this.cluster.replyCache.record(tag, serial, sequence, BEGUN, UNSURE);
   }
 
   /** Resolves with true once a majority has the note, and with false if that has failed. */
-  leave({ tag, serial, mark }: Stamp): Promise<boolean> {
+  leave({ tag, serial, sequence }: Stamp): Promise<boolean> {
     const { ring, peers, rpc, self } = this.cluster;
     const tell = async (id: string) => {
-      if (id === self) return this.take(tag, serial, mark);
-      await rpc.call(peers.get(id), TELL_BEGUN, { tag, serial, mark }, TELL_MS);
+      if (id === self) return this.take(tag, serial, sequence);
+      await rpc.call(peers.get(id), TELL_BEGUN, { tag, serial, sequence }, TELL_MS);
     };
     let missing = (ring.members.length >> 1) + 1;
     return new Promise((resolve) => {

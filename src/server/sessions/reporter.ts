@@ -30,7 +30,7 @@ const POLL_MS = 2;
 export interface Question {
   readonly tag: number;
   readonly serial: number;
-  /** The lowest mark of interest. */
+  /** The lowest sequence number of interest. */
   readonly from: number;
   /** No request of interest was sent before this time. */
   readonly sentAt: number;

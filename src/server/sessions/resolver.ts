@@ -1,7 +1,7 @@
 /** Implements `DYNAMO RESOLVE`: fences a session on the members, and collects their reports for `verdicts.ts`. */
 import { RetryableError } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { EVERYTHING, markOf } from '../../connection/stamp.ts';
+import { EVERYTHING, sequenceOf } from '../../connection/stamp.ts';
 import { until } from '../../ports/clock.ts';
 import type { Verdict } from '../../services/context.ts';
 import { KEEP_MS } from '../../services/pubsub/kept-messages.ts';
@@ -49,7 +49,7 @@ export class Resolver {
     const { cluster, runner } = this;
     const { tag, serial, gateway, coverage } = name;
     const units = unitsOf(runner.table, requests);
-    const question = { tag, serial, from: markOf(first), sentAt };
+    const question = { tag, serial, from: sequenceOf(first), sentAt };
     const members = cluster?.ring.members ?? [runner.server.nodeId];
     const owners = [...(cluster?.ring.owners ?? members)];
     const [nodes, groups] = [new Map<string, Report>(), new Map<string, Report>()];

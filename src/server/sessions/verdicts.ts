@@ -18,7 +18,7 @@ import {
   TAKEN,
 } from '../../cluster/replication/reply-cache.ts';
 import { splitDeadline } from '../../commands/collections/undelivered-pops.ts';
-import { EVERYTHING, markOf } from '../../connection/stamp.ts';
+import { EVERYTHING, sequenceOf } from '../../connection/stamp.ts';
 import type { Verdict } from '../../services/context.ts';
 import { splitReads } from '../forwarding/backup-reply.ts';
 import type { Report } from './reporter.ts';
@@ -38,7 +38,7 @@ export interface Evidence {
   readonly coverage: number;
   /** True if every node would notice that a message of these requests is published again. */
   readonly mayRepublish: boolean;
-  /** The marks of the writes that their takers have completed (`server/forwarding/completion`). */
+  /** The sequence numbers of the writes that their takers have completed (`server/forwarding/completion`). */
   readonly completed: ReadonlySet<number>;
   /** True if the gateway has no other members, and still runs the process that has opened the session. */
   readonly isAlone: boolean;
@@ -59,13 +59,13 @@ export function verdictsOf(units: readonly Unit[], evidence: Evidence): Verdict[
   const records = [...evidence.nodes.values(), ...evidence.groups.values()]
     .flatMap((report) => report.records)
     .flatMap((record) => unpacked(record, evidence));
-  const byMark = Map.groupBy(records, ({ id }) => id);
+  const bySequence = Map.groupBy(records, ({ id }) => id);
   const closed = records.find(({ kind, reply }) => kind === CLOSED && reply.length > 0);
   const begun = closed === undefined ? Number.POSITIVE_INFINITY : Number(closed.reply.latin1Slice());
   const [written, read] = [new UsedKeys(evidence), new UsedKeys(evidence)];
   const verdicts: Verdict[] = [];
   for (const unit of units.toReversed()) {
-    const at = (position: number, offset = 0) => byMark.get(markOf(evidence.first + position) + offset) ?? [];
+    const at = (position: number, offset = 0) => bySequence.get(sequenceOf(evidence.first + position) + offset) ?? [];
     let verdict: Verdict = 'AGAIN';
     if (evidence.first + unit.first <= begun) verdict = outcomeOf(unit, at, evidence);
     const hasRun = verdict !== 'AGAIN';
@@ -128,23 +128,25 @@ function unpacked(record: Recorded, { completed }: Evidence): (Recorded & { writ
   const [{ reads, written }, reply] = splitReads(provenReply(record.reply, completed.has(record.id)));
   return [
     { ...record, reply, written },
-    ...reads.map(({ mark, reply }): Recorded => ({ id: mark, kind: READ, at: record.at, reply })),
+    ...reads.map(({ sequence, reply }): Recorded => ({ id: sequence, kind: READ, at: record.at, reply })),
   ];
 }
 
-/** Returns, by the id of each taker, the marks of the writes whose reply counts only once they are completed. */
+/**
+ * Returns, by the id of each taker, the sequence numbers of the writes whose reply counts only once they are completed.
+ */
 export function incompleteWrites({ nodes }: Evidence): Map<string, number[]> {
   const known = [...nodes].flatMap(([node, { records }]) =>
     records.filter(({ kind, reply }) => kind <= FINAL && reply.length > 0).map((record) => ({ node, ...record })),
   );
   const incomplete = new Map<string, number[]>();
-  for (const [mark, copies] of Map.groupBy(
+  for (const [sequence, copies] of Map.groupBy(
     known.sort((a, b) => a.id - b.id),
     ({ id }) => id,
   )) {
     const isShort = copies.length === 1 || copies[0].reply[0] === SPREAD;
     if (isShort && copies.every(({ kind }) => kind === TAKEN))
-      for (const { node } of copies) pushAt(incomplete, node, mark);
+      for (const { node } of copies) pushAt(incomplete, node, sequence);
   }
   return incomplete;
 }

@@ -96,9 +96,9 @@ export class WithheldErrors {
   }
 
   /** Returns true if the loss of the connection would leave neither this request nor a later one in doubt. */
-  private canBeSettled({ mark, session }: Stamp): boolean {
-    if (session!.lastUncovered >= mark) return false;
-    return session!.lastOrdinary < mark || this.areAllHealthy;
+  private canBeSettled({ sequence, session }: Stamp): boolean {
+    if (session!.lastUncovered >= sequence) return false;
+    return session!.lastOrdinary < sequence || this.areAllHealthy;
   }
 
   private get areAllHealthy(): boolean {

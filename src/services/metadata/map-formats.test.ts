@@ -35,6 +35,8 @@ test('a node reads, stores and sends the formats of 0.5.0', async () => {
     const peer = peers.get(receiver.server!.store.identity.nodeId);
     const sentBack = new Map<typeof TELL_SETTINGS, string>();
     for (const [question, bytes] of ON_THE_BUS) {
+      // The test takes the place of the sender's own handler.
+      rpc['answerers'].delete(question.kind);
       rpc.on(question, (_, r) => void sentBack.set(question, r.rawStr(r.end - r.pos)));
       await rpc.call(peer, question, (w) => w.rawStr(bytes), ANSWER_MS);
     }

@@ -56,7 +56,7 @@ export function idPush({
 }): Buffer {
   const id = `${shortId(origin)}-${number}`;
   if (name === undefined) return push('id', id);
-  return push('id', id, name === null ? '' : `${name.session} ${name.mark} ${name.index} ${Number(name.isCopy)}`);
+  return push('id', id, name === null ? '' : `${name.session} ${name.sequence} ${name.index} ${Number(name.isCopy)}`);
 }
 
 export function writeMessage(w: ByteWriter, kind: number, channel: string, message: string): void {

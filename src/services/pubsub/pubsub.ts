@@ -79,7 +79,7 @@ type ClusterView = Pick<
  */
 export const BEGIN = 3;
 export const END = 4;
-export type Mark = typeof BEGIN | typeof END;
+export type Boundary = typeof BEGIN | typeof END;
 /** In place of a connection's id, for what a node publishes itself. */
 export const NO_CONNECTION = 0;
 
@@ -341,7 +341,7 @@ export class Channels {
   }
 
   /** Publishes a message or marker of a command. */
-  publish(kind: Kind | Mark, channel: string, message: string, source: Source): void {
+  publish(kind: Kind | Boundary, channel: string, message: string, source: Source): void {
     if (kind === CHANNEL) this.broadcast(channel, message, source);
     else this.notify(kind, channel, message, source);
   }
@@ -352,7 +352,7 @@ export class Channels {
     const session = stamp?.session ?? null;
     const name =
       source.name ??
-      (session && { session: session.name, mark: stamp!.mark, index: stamp!.published++, isCopy: false });
+      (session && { session: session.name, sequence: stamp!.sequence, index: stamp!.published++, isCopy: false });
     const isRepeat = name !== null && this.repeats.isRepeat(name);
     const number = this.nextNumber();
     const hasPeers = cluster !== null && !cluster.ring.isSole(cluster.self);
@@ -386,7 +386,7 @@ export class Channels {
   }
 
   /** Publishes a marker, or a message that is not kept. */
-  notify(kind: Kind | Mark, channel: string, message: string, source = THE_SERVER): void {
+  notify(kind: Kind | Boundary, channel: string, message: string, source = THE_SERVER): void {
     const isMarker = kind === BEGIN || kind === END;
     const number = isMarker ? NO_NUMBER : this.nextNumber();
     const arrival = {
@@ -405,7 +405,7 @@ export class Channels {
     return (this.lastNumber = Math.max(this.lastNumber, this.relay.own.latest) + 1);
   }
 
-  private receiveOwn(kind: Kind | Mark, arrival: Arrival, { connection, skipsOwn }: Source): void {
+  private receiveOwn(kind: Kind | Boundary, arrival: Arrival, { connection, skipsOwn }: Source): void {
     this.receive(kind, arrival, skipsOwn ? connection : NO_CONNECTION);
     const isAwaited = this.order.isHolding && kind < BEGIN && connection !== NO_CONNECTION;
     if (isAwaited && this.order.holds(publisherName(THIS_NODE, connection)))
@@ -415,7 +415,7 @@ export class Channels {
   /**
    * Sends a marker to the nodes that expect it, or a message to those with subscribers that do not get it in a batch.
    */
-  private sendToSubscribers(kind: Kind | Mark, { number, connection, channel, message, name }: Arrival): void {
+  private sendToSubscribers(kind: Kind | Boundary, { number, connection, channel, message, name }: Arrival): void {
     const isMarker = kind === BEGIN || kind === END;
     const acks = isMarker || connection === NO_CONNECTION ? null : this.deliveryAcks;
     let w: ByteWriter | null = null;
@@ -451,7 +451,12 @@ export class Channels {
    * @param except the id of a connection that does not get the message
    * @param at when the message was published, if it comes late
    */
-  private receive(kind: Kind | Mark, arrival: Arrival, except = NO_CONNECTION, at = Number.POSITIVE_INFINITY): void {
+  private receive(
+    kind: Kind | Boundary,
+    arrival: Arrival,
+    except = NO_CONNECTION,
+    at = Number.POSITIVE_INFINITY,
+  ): void {
     const { order } = this;
     if (kind !== BEGIN && kind !== END && !order.isHolding) {
       this.deliver(kind, arrival, except, at);
@@ -639,7 +644,7 @@ export class Channels {
 
   /** Handles a message that another node has published. */
   private onPublished(peer: Peer, r: ByteReader): void {
-    const kind = r.u8() as Kind | Mark;
+    const kind = r.u8() as Kind | Boundary;
     if (kind > END) return;
     const channel = r.str();
     const message = r.str();
@@ -652,7 +657,7 @@ export class Channels {
 
   /** Publishes a message that a command of a local connection produced while it ran on another node. */
   publishFrom({ kind, channel, message }: Published, source: Source): void {
-    if (kind <= END) this.publish(kind as Kind | Mark, channel, message, source);
+    if (kind <= END) this.publish(kind as Kind | Boundary, channel, message, source);
   }
 
   /** Tells a peer of this node's messages and subscribers, because it has a new link or is reachable again. */

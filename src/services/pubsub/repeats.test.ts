@@ -8,8 +8,8 @@ import { ReplyError } from '../../base/errors.ts';
 import { KEEP_MS } from './kept-messages.ts';
 import { NameReader, Repeats, writeName } from './repeats.ts';
 
-const original = (session: string, mark: number, index = 0) => ({ session, mark, index, isCopy: false });
-const copy = (session: string, mark: number, index = 0) => ({ session, mark, index, isCopy: true });
+const original = (session: string, sequence: number, index = 0) => ({ session, sequence, index, isCopy: false });
+const copy = (session: string, sequence: number, index = 0) => ({ session, sequence, index, isCopy: true });
 const newRepeats = () => new Repeats(new Budget(() => new ReplyError('OOM')));
 
 test('the names of a frame are read as they were written', () => {
@@ -24,7 +24,7 @@ test('the names of a frame are read as they were written', () => {
 test('a message of a pipeline passes once, whether its original or its copy comes first', () => {
   const repeats = newRepeats();
   const reused = original('a', 0);
-  for (reused.mark = 2; reused.mark <= 6; reused.mark += 2) assert.equal(repeats.isRepeat(reused), false);
+  for (reused.sequence = 2; reused.sequence <= 6; reused.sequence += 2) assert.equal(repeats.isRepeat(reused), false);
   const later = [copy('a', 6), copy('a', 8), original('a', 6, 1), original('a', 8), original('a', 10)];
   assert.deepEqual(
     later.map((name) => repeats.isRepeat(name)),

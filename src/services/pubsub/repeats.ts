@@ -9,8 +9,8 @@ import { KEEP_MS } from './kept-messages.ts';
 
 export interface MessageName {
   readonly session: string;
-  /** The mark of the command, and the number of messages that this command has published before. */
-  readonly mark: number;
+  /** The sequence number of the command, and the number of messages that this command has published before. */
+  readonly sequence: number;
   readonly index: number;
   /** True if the message is published again. */
   readonly isCopy: boolean;
@@ -33,14 +33,14 @@ export function writeName(w: ByteWriter, name: MessageName | null, lastSession: 
   const isSame = name.session === lastSession;
   w.u8(isSame ? SAME_SESSION : OTHER_SESSION);
   if (!isSame) w.str(name.session);
-  w.varint(name.mark);
+  w.varint(name.sequence);
   w.varint(2 * name.index + (name.isCopy ? 1 : 0));
 }
 
 /** Reads the names of one frame. Its fields hold the name that it has read last. */
 export class NameReader implements MessageName {
   session = '';
-  mark = 0;
+  sequence = 0;
   index = 0;
   isCopy = false;
 
@@ -49,7 +49,7 @@ export class NameReader implements MessageName {
     const form = r.u8();
     if (form === NO_NAME) return false;
     if (form !== SAME_SESSION) this.session = r.str();
-    this.mark = r.varint();
+    this.sequence = r.varint();
     const rest = r.varint();
     this.index = rest >>> 1;
     this.isCopy = (rest & 1) === 1;
@@ -57,8 +57,8 @@ export class NameReader implements MessageName {
   }
 
   copy(): MessageName {
-    const { session, mark, index, isCopy } = this;
-    return { session, mark, index, isCopy };
+    const { session, sequence, index, isCopy } = this;
+    return { session, sequence, index, isCopy };
   }
 }
 
@@ -70,12 +70,12 @@ export function readName(r: ByteReader): MessageName | null {
 
 /** The place of a message among those of its session. */
 interface Place {
-  mark: number;
+  sequence: number;
   index: number;
 }
 
-const isAfter = ({ mark, index }: MessageName, place: Place) =>
-  mark > place.mark || (mark === place.mark && index > place.index);
+const isAfter = ({ sequence, index }: MessageName, place: Place) =>
+  sequence > place.sequence || (sequence === place.sequence && index > place.index);
 
 export class Repeats {
   /**
@@ -101,20 +101,20 @@ export class Repeats {
     const { recent } = this;
     const isUsual = recent !== null && this.withCopies === 0 && !name.isCopy && name.session === this.recentKey;
     if (!isUsual || !isAfter(name, recent)) return this.lookUp(name);
-    recent.mark = name.mark;
+    recent.sequence = name.sequence;
     recent.index = name.index;
     return false;
   }
 
   private lookUp(name: MessageName): boolean {
-    const { session, mark, index, isCopy } = name;
+    const { session, sequence, index, isCopy } = name;
     const latest = this.find(session);
     const hasOriginal = latest !== undefined && !isAfter(name, latest);
     if (isCopy && hasOriginal) return true;
     if (isCopy) this.withCopies = 2;
-    const own = this.withCopies > 0 ? `${session} ${mark} ${index}` : '';
+    const own = this.withCopies > 0 ? `${session} ${sequence} ${index}` : '';
     const hasCopy = own !== '' && this.find(own) !== undefined;
-    if (!hasOriginal) this.remember(isCopy ? own : session, { mark, index });
+    if (!hasOriginal) this.remember(isCopy ? own : session, { sequence, index });
     return hasCopy;
   }
 

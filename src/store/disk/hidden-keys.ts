@@ -10,15 +10,15 @@ import { secretHash } from '../memory/key-map.ts';
 import type { RecordAddress } from '../memory/slab.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 
-/** For each mark of the wheel, three numbers for each key: its hash, database and slot. */
+/** For each bucket id of the wheel, three numbers for each key: its hash, database and slot. */
 type Buckets = Map<number, number[]>;
 
 export class HiddenKeys {
   /** The keys that this node may remove, and those that their coordinator must. */
   private readonly own: Buckets = new Map();
   private readonly foreign: Buckets = new Map();
-  /** The mark of the bucket that expiry has worked on last. */
-  private checkedMark = 0;
+  /** The id of the bucket that expiry has worked on last. */
+  private checkedBucketId = 0;
   private readonly keys: Keyspace;
 
   constructor(keys: Keyspace) {
@@ -28,21 +28,21 @@ export class HiddenKeys {
   /** Lists a hidden key whose next check has just been scheduled. */
   add(x: StoredKey | RecordAddress): void {
     const { packed } = this.keys;
-    const [mark, hash, db, slot] =
+    const [bucketId, hash, db, slot] =
       typeof x === 'number'
-        ? [packed.mark(x), packed.hash(x), packed.db(x), packed.slot(x)]
-        : [x.wheelMark, secretHash(x.key), x.db, x.slot];
+        ? [packed.bucketId(x), packed.hash(x), packed.db(x), packed.slot(x)]
+        : [x.bucketId, secretHash(x.key), x.db, x.slot];
     const buckets = this.keys.removals.mayRemove(slot) ? this.own : this.foreign;
-    if (!buckets.has(mark)) buckets.set(mark, []);
-    buckets.get(mark)!.push(hash, db, slot);
+    if (!buckets.has(bucketId)) buckets.set(bucketId, []);
+    buckets.get(bucketId)!.push(hash, db, slot);
   }
 
-  /** Notes that expiry checks the keys with this mark, and so has listed those of the previous bucket anew. */
-  onCheck(mark: number): void {
-    if (mark === this.checkedMark) return;
-    this.own.delete(this.checkedMark);
-    this.foreign.delete(this.checkedMark);
-    this.checkedMark = mark;
+  /** Notes that expiry checks the keys with this bucket id, and so has listed those of the previous bucket anew. */
+  onCheck(bucketId: number): void {
+    if (bucketId === this.checkedBucketId) return;
+    this.own.delete(this.checkedBucketId);
+    this.foreign.delete(this.checkedBucketId);
+    this.checkedBucketId = bucketId;
   }
 
   /** Returns a hidden key that this node may remove, or null. The key is taken off the list. */
@@ -60,14 +60,14 @@ export class HiddenKeys {
   /** Drops stale entries until it finds a key that is still hidden. */
   private last(buckets: Buckets, drops: boolean): StoredKey | RecordAddress | null {
     const { keys } = this;
-    for (const [mark, list] of buckets) {
+    for (const [bucketId, list] of buckets) {
       for (; list.length > 0; list.length -= 3) {
-        const x = keys.residents.findMarked(list.at(-3)!, list.at(-2)!, list.at(-1)!, mark);
+        const x = keys.residents.findScheduled(list.at(-3)!, list.at(-2)!, list.at(-1)!, bucketId);
         if (x === null || !keys.isHidden(x)) continue;
         if (drops) list.length -= 3;
         return x;
       }
-      buckets.delete(mark);
+      buckets.delete(bucketId);
     }
     return null;
   }

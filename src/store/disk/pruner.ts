@@ -175,7 +175,7 @@ export class Pruner {
     }
     const head = w.pos;
     encodeReducedHead(w, row.state, gone);
-    batch.puts.push([...key, row.deadline, head, w.pos - head, 1, row.mark?.batch ?? 0, row.mark?.offset ?? 0]);
+    batch.puts.push([...key, row.deadline, head, w.pos - head, 1, row.position?.batch ?? 0, row.position?.offset ?? 0]);
     batch.bytes = w.buf.subarray(0, w.pos) as Buffer;
     await changeRows(this.engine, async () => {
       await this.task.runPiece(() => this.engine.writeRows(batch));

@@ -50,7 +50,7 @@ export async function* readForReplay(
     return o;
   };
   const readInPart = async (row: KeyRow): Promise<StoredKey | null> => {
-    if (row.mark === undefined || !LARGE_KEY_BYTES.isReachedBy(leafSummaryOfRow(row)?.bytes ?? 0)) return null;
+    if (row.position === undefined || !LARGE_KEY_BYTES.isReachedBy(leafSummaryOfRow(row)?.bytes ?? 0)) return null;
     const outline = await readWithoutLeaves(engine, row);
     const o = outline && cache.rows.objectOf(row, outline);
     return o !== null && o.type !== DOCUMENT && (await readLeaves(row, o)) ? o : null;

@@ -439,7 +439,7 @@ export class Replay {
           yield { places: placesBelow(row.pos), end: row.pos, rows, found };
           [rows, found, bytes] = [new Map(), [], 0];
         }
-        const first = row.mark === undefined ? NO_POSITION : this.blocks.placeOf(row.mark);
+        const first = row.position === undefined ? NO_POSITION : this.blocks.placeOf(row.position);
         rows.set(row.key, first);
         if (first <= lastPlaces[firstAt(positions, row.pos)]) found.push(o);
         bytes += o.estimateBytes();
@@ -450,9 +450,9 @@ export class Replay {
   }
 
   /** Yields those of the records at these places that belong to the row's key, and that the row does not include. */
-  private *recordsOf({ key, mark }: KeyRow, places: Float64Array): Iterable<JournalRecord | null> {
+  private *recordsOf({ key, position }: KeyRow, places: Float64Array): Iterable<JournalRecord | null> {
     const block = this.blocks.cursor();
-    const first = this.blocks.placeOf(mark!);
+    const first = this.blocks.placeOf(position!);
     for (const place of places) {
       const at = block.seek(place);
       if (place >= first && keyAt(this.record, block.buf, at) === key) yield readRecord(new ByteReader(block.buf, at));

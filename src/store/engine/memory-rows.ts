@@ -21,12 +21,12 @@ function readField({ buffer, fieldAt, fieldEnd }: Leaf): { n: number; key: strin
 /** The codec of the B-tree that orders rows by ring position. */
 const ROWS: Codec<KeyRow> = {
   fieldOf: (row) => sortableBytes(row.pos) + row.key,
-  write(w, { db, deadline, spread, state, mark }) {
+  write(w, { db, deadline, spread, state, position }) {
     w.varint(db);
     w.varint(deadline);
     w.u8(spread ? 1 : 0);
-    w.varint(mark?.batch ?? 0);
-    w.varint(mark?.offset ?? 0);
+    w.varint(position?.batch ?? 0);
+    w.varint(position?.offset ?? 0);
     w.bytes(state);
   },
   read(leaf) {
@@ -35,7 +35,7 @@ const ROWS: Codec<KeyRow> = {
     const [db, deadline, spread, batch, offset] = [r.varint(), r.varint(), r.u8() === 1, r.varint(), r.varint()];
     // The state is copied, because the caller keeps it while the leaf's buffer may change.
     const row = { db, pos, key, deadline, spread, state: Buffer.from(leaf.buffer.subarray(r.pos, r.end)) };
-    return batch === 0 ? row : { ...row, mark: { batch, offset } };
+    return batch === 0 ? row : { ...row, position: { batch, offset } };
   },
 };
 
@@ -143,7 +143,7 @@ export class Rows {
       deadline: at[4],
       state: copy(at[5], at[6]),
       spread: at[7] !== 0,
-      mark: { batch: at[8] ?? 0, offset: at[9] ?? 0 },
+      position: { batch: at[8] ?? 0, offset: at[9] ?? 0 },
     }));
     return (rows) => {
       for (const { db, key } of cleared) rows.table(db).entries.delete(key);

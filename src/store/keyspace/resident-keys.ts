@@ -66,7 +66,7 @@ export class ResidentKeys {
     // Unpack all keys, because packed keys are in node-wide hash tables, where lookups would still find them.
     for (const address of [...shard.records.values()]) this.unpack(shard, address);
     // The timing wheel cannot find hidden keys, so mark them as unscheduled. `showShard` schedules them again.
-    for (const o of shard.objects.values()) o.wheelMark = 0;
+    for (const o of shard.objects.values()) o.bucketId = 0;
     db.shards[partition] = this.newShard(db, partition, false);
     return db.shards[partition];
   }
@@ -238,7 +238,7 @@ export class ResidentKeys {
     const { packed } = this.keys;
     packed.setFlags(address, packed.flags(address) | o.flags);
     packed.setTerm(address, o.term);
-    packed.setMark(address, o.wheelMark);
+    packed.setBucketId(address, o.bucketId);
     this.handOver(this.keys.shard(db, o.slot), o, address);
   }
 
@@ -292,21 +292,21 @@ export class ResidentKeys {
   scheduleExpiryCheck(x: StoredKey | number, at: number): void {
     const { timingWheel, packed } = this.keys;
     if (typeof x === 'number') {
-      if (!timingWheel.passesMarkBy(at, packed.mark(x)))
-        packed.setMark(x, timingWheel.schedule(at, packed.hash(x), packed.db(x), packed.slot(x)));
-    } else if (!timingWheel.passesMarkBy(at, x.wheelMark))
-      x.wheelMark = timingWheel.schedule(at, secretHash(x.key), x.db, x.slot);
+      if (!timingWheel.reachesBucketBy(at, packed.bucketId(x)))
+        packed.setBucketId(x, timingWheel.schedule(at, packed.hash(x), packed.db(x), packed.slot(x)));
+    } else if (!timingWheel.reachesBucketBy(at, x.bucketId))
+      x.bucketId = timingWheel.schedule(at, secretHash(x.key), x.db, x.slot);
   }
 
   /**
    * Returns the key in memory to which an entry of the timing wheel refers. Returns null if the key has left memory, or
-   * has been rescheduled to a bucket other than `mark`.
+   * has been rescheduled to a bucket other than `bucketId`.
    */
-  findMarked(hash: number, db: number, slot: number, mark: number): StoredKey | RecordAddress | null {
+  findScheduled(hash: number, db: number, slot: number, bucketId: number): StoredKey | RecordAddress | null {
     const { keys } = this;
-    const address = keys.packed.findMarked(hash, db, slot, mark);
+    const address = keys.packed.findScheduled(hash, db, slot, bucketId);
     if (address !== NOT_PACKED) return address;
-    return keys.shard(keys.databases[db], slot).objects.find(hash, (o) => o.wheelMark === mark) ?? null;
+    return keys.shard(keys.databases[db], slot).objects.find(hash, (o) => o.bucketId === bucketId) ?? null;
   }
 
   noteDeadline(o: StoredKey): void {

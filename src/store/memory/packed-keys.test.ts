@@ -233,7 +233,7 @@ scaledTest('the index of records behaves like a map with insertion order', async
       const table = new Table();
       const { keys } = table;
       const model = new Map<string, string>();
-      let marks = 0;
+      let bucketIds = 0;
       const put = (key: string, value: string) => {
         const buf = Buffer.from(`${key}`, 'latin1');
         const a = table.find(buf, 0, buf.length);
@@ -260,7 +260,7 @@ scaledTest('the index of records behaves like a map with insertion order', async
       };
       for (const { op, key, size } of list) {
         const name = `key:${key}`;
-        const value = String.fromCharCode(marks++ & 0xff).repeat(size);
+        const value = String.fromCharCode(bucketIds++ & 0xff).repeat(size);
         if (op === 'put') put(name, value);
         else if (op === 'remove') remove(name);
         else if (op === 'look') assert.equal([...table.values()].length, model.size);

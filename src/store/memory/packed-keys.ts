@@ -147,14 +147,14 @@ export class PackedKeys extends PackedObjects {
 
   /**
    * Returns the record that an entry of the timing wheel refers to: the record with this key hash, database, slot and
-   * wheel mark (bucket number). Returns NOT_PACKED if there is none.
+   * bucket id. Returns NOT_PACKED if there is none.
    */
-  findMarked(h: number, db: number, slot: number, mark: number): RecordAddress {
+  findScheduled(h: number, db: number, slot: number, bucketId: number): RecordAddress {
     const t = h >>> TABLE_SHIFT;
     const table = this.tables[t];
     const mask = this.masks[t];
     const { words } = this.slab;
-    const place = slot | (mark << SLOT_BITS);
+    const place = slot | (bucketId << SLOT_BITS);
     for (let i = h & mask; ; i = (i + 1) & mask) {
       const address = table[2 * i + 1];
       if (address === NOT_PACKED) return 0;

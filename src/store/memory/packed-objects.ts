@@ -87,7 +87,7 @@ export class PackedObjects extends PackedRecords {
     else this.setTimestamps(address, context.actors[latest], context.froms[latest], context.tos[latest]);
     this.setTerm(address, o.term);
     this.setUsed(address, o.used);
-    this.setMark(address, o.wheelMark);
+    this.setBucketId(address, o.bucketId);
     return address;
   }
 
@@ -113,7 +113,7 @@ export class PackedObjects extends PackedRecords {
     o.term = this.term(address);
     o.flags = this.flags(address) & ~RECORD_FLAGS;
     o.used = this.used(address);
-    o.wheelMark = this.mark(address);
+    o.bucketId = this.bucketId(address);
     return o;
   }
 

@@ -160,14 +160,14 @@ export class PackedRecords {
     return this.slab.words[Slab.chunk(address)][Slab.word(address) + HASH];
   }
 
-  mark(address: RecordAddress): number {
+  bucketId(address: RecordAddress): number {
     return this.slab.words[Slab.chunk(address)][Slab.word(address) + SLOT] >>> SLOT_BITS;
   }
 
-  setMark(address: RecordAddress, mark: number): void {
+  setBucketId(address: RecordAddress, bucketId: number): void {
     const w = this.slab.words[Slab.chunk(address)];
     const at = Slab.word(address) + SLOT;
-    w[at] = (w[at] & SLOT_MASK) | (mark << SLOT_BITS);
+    w[at] = (w[at] & SLOT_MASK) | (bucketId << SLOT_BITS);
   }
 
   used(address: RecordAddress): number {

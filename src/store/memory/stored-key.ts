@@ -142,7 +142,7 @@ export class StoredKey {
   changes: UndoRecord | null = null;
   flags = 0;
   /** The index, plus one, of the `timing-wheel` bucket in which the key's expiry is scheduled, or 0 for none. */
-  wheelMark = 0;
+  bucketId = 0;
   /** The shared array that holds this key's `actor`, `from`, `to` and `term`, starting at index `at`. */
   private readonly numbers: number[];
   private readonly at: number;

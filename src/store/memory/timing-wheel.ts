@@ -2,10 +2,10 @@
  * A timing wheel that finds the keys in memory whose expiry time has come. It is a ring of buckets of about a quarter
  * of a second each. `store/expiry` advances a cursor, the *hand*, around the ring as time passes.
  *
- * A key with an expiry time is scheduled in one bucket, and stores that bucket's index plus one as its *mark*. The
+ * A key with an expiry time is scheduled in one bucket, and stores that bucket's index plus one as its *bucket id*. The
  * bucket is due at the key's expiry time (rounded up to a bucket) or earlier, so extending a TTL needs no change here.
  * Shortening a TTL schedules the key in another bucket. The old entry stays, and is ignored because it no longer
- * matches the key's mark.
+ * matches the key's bucket id.
  *
  * An entry takes eight bytes: the key's hash, database and slot. The key itself is looked up when its bucket is due. A
  * key that expires beyond the ring's span is checked and rescheduled once or twice per revolution.
@@ -20,11 +20,13 @@ const SMALL_STEP = 8;
 const FIRST_ENTRIES = 16;
 const NOTHING = new Int32Array(0);
 
-/** The number of low bits that hold the slot when it shares a 32-bit word with a database index or a wheel mark. */
+/**
+ * The number of low bits that hold the slot when it shares a 32-bit word with a database index or a wheel bucket id.
+ */
 export const SLOT_BITS = 14;
 export const SLOT_MASK = (1 << SLOT_BITS) - 1;
 
-type Visit = (hash: number, db: number, slot: number, mark: number) => void;
+type Visit = (hash: number, db: number, slot: number, bucketId: number) => void;
 
 export class TimingWheel {
   /** The entries of each bucket. An entry is two numbers: the key's hash, and its database and slot combined. */
@@ -36,29 +38,29 @@ export class TimingWheel {
   /** The entries of the bucket that is being emptied. Its first `left` numbers are still unprocessed. */
   private taken: Int32Array = NOTHING;
   private left = 0;
-  /** The key hash, database, slot and mark of the entry that `next` found last. */
+  /** The key hash, database, slot and bucket id of the entry that `next` found last. */
   hash = 0;
   db = 0;
   slot = 0;
-  mark = 0;
+  bucketId = 0;
 
   start(now: number): void {
     this.hand = Math.floor(now / BUCKET_MS);
   }
 
   /**
-   * Returns true if the bucket `mark` will be processed in time for an expiry at `at` (ms since 1970). A key in that
-   * bucket then needs no new entry.
+   * Returns true if the bucket `bucketId` will be processed in time for an expiry at `at` (ms since 1970). A key in
+   * that bucket then needs no new entry.
    */
-  passesMarkBy(at: number, mark: number): boolean {
+  reachesBucketBy(at: number, bucketId: number): boolean {
     // The current bucket (`ahead` is 0) does not count, because it is already being emptied.
-    const ahead = (mark - 1 - this.hand) & BUCKET_MASK;
-    return mark !== 0 && ahead !== 0 && ahead <= Math.max(1, Math.ceil(at / BUCKET_MS) - this.hand);
+    const ahead = (bucketId - 1 - this.hand) & BUCKET_MASK;
+    return bucketId !== 0 && ahead !== 0 && ahead <= Math.max(1, Math.ceil(at / BUCKET_MS) - this.hand);
   }
 
   /**
-   * Schedules a key to be checked at `at` (ms since 1970). Returns the mark (bucket index plus one) that the key must
-   * store.
+   * Schedules a key to be checked at `at` (ms since 1970). Returns the bucket id (bucket index plus one) that the key
+   * must store.
    */
   schedule(at: number, hash: number, db: number, slot: number): number {
     let ahead = Math.max(1, Math.ceil(at / BUCKET_MS) - this.hand);
@@ -80,8 +82,8 @@ export class TimingWheel {
   }
 
   /**
-   * Takes the next entry that is due at `now`, and stores it in `hash`, `db`, `slot` and `mark`. Returns false if no
-   * entry is due.
+   * Takes the next entry that is due at `now`, and stores it in `hash`, `db`, `slot` and `bucketId`. Returns false if
+   * no entry is due.
    */
   next(now: number): boolean {
     while (this.left === 0) {
@@ -101,7 +103,7 @@ export class TimingWheel {
     this.hash = this.taken[this.left];
     this.db = place >>> SLOT_BITS;
     this.slot = place & SLOT_MASK;
-    this.mark = (this.hand & BUCKET_MASK) + 1;
+    this.bucketId = (this.hand & BUCKET_MASK) + 1;
     if (this.left === 0) this.taken = NOTHING;
     return true;
   }

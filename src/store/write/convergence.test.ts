@@ -159,8 +159,8 @@ scaledTest('every increment counts, except those that an overwrite saw', async (
       const spread = (n: number, step: Omit<Step, 'event'>) => {
         for (const event of nodes[n].collect()) {
           // An increment of a deleted key first writes a separate event that says that the key has no expiry time.
-          const isMark = !step.overwrites && event.adds[0].field === DEADLINE;
-          if (isMark) {
+          const isDeletionMarker = !step.overwrites && event.adds[0].field === DEADLINE;
+          if (isDeletionMarker) {
             for (const other of nodes) if (other !== nodes[n]) flight.push({ to: other, event });
             continue;
           }

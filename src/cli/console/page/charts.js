@@ -32,7 +32,7 @@ const SHORTEST_S = 120;
 const TIME_STEPS_S = [30, 60, 120, 180, 300];
 
 /** Formats a label of the time axis: `03:15` at a full minute, and `:30` in between. */
-function timeMark(seconds) {
+function timeLabel(seconds) {
   const time = new Date(seconds * 1000).toLocaleTimeString('en-GB');
   return time.endsWith(':00') ? time.slice(0, -3) : time.slice(-3);
 }
@@ -155,7 +155,7 @@ function plotIn(chart) {
         space: 38,
         incrs: TIME_STEPS_S,
         size: 22,
-        values: (_, at) => at.map(timeMark),
+        values: (_, at) => at.map(timeLabel),
       },
       {
         ...axis,

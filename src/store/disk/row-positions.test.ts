@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** A row's mark divides the records that it has from those that it lacks, whatever becomes of the journal. */
+/** A row's position divides the records that it has from those that it lacks, whatever becomes of the journal. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { JournalRow, RowBatch } from '../../ports/engine.ts';
@@ -83,8 +83,8 @@ test('records that a row has are not applied, so its key is not written again', 
   assert.deepEqual(await second.ask('SMEMBERS k'), ['c']);
   await second.checkpoint();
   assert.deepEqual([applied, second.store.checkpointer.rows], [[], 0]);
-  const [{ mark }] = await disk.range(0, 0, Number.MAX_SAFE_INTEGER, 1);
-  assert.deepEqual(mark, { batch: 5, offset: 0 });
+  const [{ position }] = await disk.range(0, 0, Number.MAX_SAFE_INTEGER, 1);
+  assert.deepEqual(position, { batch: 5, offset: 0 });
 });
 
 test('a row that was encoded in the middle of a batch gets the rest of it', async () => {
@@ -94,8 +94,8 @@ test('a row that was encoded in the middle of a batch gets the rest of it', asyn
   const lines = ['RPUSH k before', 'RPUSH k after'];
   disk.duringCheckpoint = () => void first.side.reply(lines.shift() ?? 'LLEN k');
   await first.checkpoint();
-  const [{ mark }] = await disk.range(0, 0, Number.MAX_SAFE_INTEGER, 1);
-  assert.ok(mark?.batch === 2 && mark.offset > 0 && disk.appended === 2);
+  const [{ position }] = await disk.range(0, 0, Number.MAX_SAFE_INTEGER, 1);
+  assert.ok(position?.batch === 2 && position.offset > 0 && disk.appended === 2);
   const second = await start(await disk.left(() => true));
   assert.deepEqual(await second.ask('LRANGE k 0 -1'), ['a', 'before', 'after']);
 });
@@ -104,7 +104,7 @@ for (const [what, keeps] of [
   ['is set aside', () => false],
   ['loses its end', (seq: number) => seq < 2],
 ] as const)
-  test(`when the journal ${what}, new batches are behind all marks`, async () => {
+  test(`when the journal ${what}, new batches are behind all positions`, async () => {
     const disk = new Disk();
     const first = await start(disk);
     for (const line of ['RPUSH k a', 'RPUSH k b', 'RPUSH k c']) await first.write(line);
