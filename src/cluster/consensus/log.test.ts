@@ -11,7 +11,8 @@ import { planted } from '../../sim/world/planted.ts';
 import type { ModelVoter } from '../../sim/world/voter.ts';
 import { LARGE_BYTES, Voters } from '../../sim/world/voters.ts';
 import { transferMs } from '../bus/fragments.ts';
-import { ELECTION_TIMEOUT_MS, HEARTBEAT_MS, STICKY_MS } from './log.ts';
+import { ELECTION_TIMEOUT_MS, HEARTBEAT_MS } from './leadership.ts';
+import { STICKY_MS } from './log.ts';
 
 const STORM_MS = 10_000;
 /** The time allowed after the faults end for delayed messages and slow saves to finish. */

@@ -16,46 +16,29 @@
  *     standing    standing    the election has timed out, and a new pre-vote succeeds. Late promises count until then
  *     any         following   a higher ballot or later configuration appears, or the leader resigns
  *
- * An entry is *decided* (committed) when a majority has it in its log on disk. It is *settled* when a majority also has
- * it in its store on disk, and may then leave the log. The indexes of a log keep this order:
- *
- *     first - 1 <= stored <= applied <= decided <= last
- *
- * Replicas exchange only decided writes, so merging any two stores gives a valid state. The log therefore needs no
- * snapshots. A voter that has missed settled entries clears `isWhole`, and catches up by anti-entropy (`copies.ts`).
- *
- * All this assumes that no voter forgets what it has saved. After an undetected rollback of a disk, two majorities may
- * have decided different entries, which is a *fork*. What another voter sends is therefore never asserted to agree with
- * this log. A voter that finds a fork takes the leader's log, and merges the stores by anti-entropy.
+ * This file has the roles, the elections and what a follower does. `log-entries.ts` has the entries and their indexes,
+ * `durable-log.ts` the saves and the messages that wait for them, and `leadership.ts` what only a leader knows.
  */
 
 import { assert } from '../../base/assert.ts';
-import { pushAll } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
-import { tunable } from '../../base/tunable.ts';
-import { VoterProgress, WHOLE_LOG } from './progress.ts';
+import { DurableLog, type Sending } from './durable-log.ts';
+import { type AppendResponse, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, Leadership, RESPONSIVE_MS } from './leadership.ts';
 import {
   type Append,
-  areAlike,
   areRivals,
   type Body,
   bytesOf,
   type Configuration,
   type Entry,
-  type Head,
   type Message,
   NO_INDEX,
   newHead,
   type Save,
   type Tail,
 } from './protocol.ts';
-import { NO_WRITER, type Round, Rounds } from './rounds.ts';
+import { NO_WRITER } from './rounds.ts';
 
-/**
- * A leader sends to each voter at least this often, in ms. All times in this file are on the listening clock, which
- * stops while this node's event loop is stalled.
- */
-export const HEARTBEAT_MS = 100;
 /**
  * For this long after a message from the leader, in ms, a voter neither supports another candidate nor starts an
  * election (leader stickiness).
@@ -63,14 +46,6 @@ export const HEARTBEAT_MS = 100;
 export const STICKY_MS = 750;
 /** Each voter starts an election this much later than the voter before it, in ms, so that candidates rarely collide. */
 const STAGGER_MS = 100;
-/**
- * A leader that has no contact with a majority resigns after this long, in ms. A candidate retries after the same time.
- */
-export const ELECTION_TIMEOUT_MS = 1000;
-/** A leader counts a voter as responding if the voter has been silent for less than this, in ms. */
-const RESPONSIVE_MS = 3 * HEARTBEAT_MS;
-/** A follower keeps at most this many bytes of settled entries that its store has not applied yet. */
-export const MAX_BACKLOG_BYTES = tunable('group-backlog-bytes', 32 * 1024 * 1024, 256);
 
 export type Role = 'following' | 'asking' | 'standing' | 'leading';
 
@@ -82,11 +57,6 @@ const NEXT_ROLES: Record<Role, readonly Role[]> = {
   leading: ['following', 'standing'],
 };
 
-export interface Sending {
-  readonly to: string;
-  readonly message: Message;
-}
-
 /** Returns the log that a new leader adopts: the one with the highest ballot, or the longest of several such logs. */
 function mostRecentOf(tails: Tail[]): Tail {
   const lastOf = ({ first, entries }: Tail) => first + entries.length - 1;
@@ -94,33 +64,15 @@ function mostRecentOf(tails: Tail[]): Tail {
   return tails.sort((a, b) => byBallot(a, b) || lastOf(b) - lastOf(a))[0];
 }
 
-export class GroupLog {
-  readonly self: string;
-  head: Head;
+export class GroupLog extends DurableLog {
   role: Role = 'following';
   /** The id of the leader that this node follows, or '' if it follows none. */
   leader = '';
   /** True if this node may start an election. The node votes for other candidates either way. */
   mayStand = true;
-  /** The index of the last entry that this node knows to be decided. */
-  decided: number;
-  /** The index of the last entry that has been applied to the store. */
-  applied: number;
-  /** The index of the last entry whose writes the store has fsynced. */
-  stored: number;
-  /** The total size of the entries in the log. */
-  bytes: number;
-  /**
-   * Counts the times that the store was found to be possibly incomplete. An fsync or a comparison of stores notes this
-   * count when it begins, and its result is ignored if the count has changed meanwhile.
-   */
-  gaps = 0;
-  /** Counts the times that another voter's log has contradicted what this voter knew to be decided. */
-  forks = 0;
   /** True if this voter has led or followed a leader since its process started. */
   hasHadLeader = false;
 
-  private entries: Entry[];
   private now = 0;
   /** When this node last received a message from a leader or a candidate, or changed its role. */
   private heardAt = Number.NEGATIVE_INFINITY;
@@ -128,75 +80,16 @@ export class GroupLog {
   private highestBallotSeen = 0;
   /** The id of the previous leader. It is last in the order of candidates, since it has probably failed. */
   private formerLeader = '';
-  private outbox: Sending[] = [];
-
-  /**
-   * The index of the first entry that the next save must write. It is infinite if only the head has changed, and null
-   * if nothing has changed since the last save began.
-   */
-  private unsavedFrom: number | null = null;
-  /** The save in flight, and the messages to send once it is on disk. */
-  private saving: { save: Save; thenSend: Sending[] } | null = null;
-  /** The messages that must not be sent until the next save is on disk. */
-  private unsavedSendings: Sending[] = [];
-  /** A summary of the last save that has reached the disk. */
-  private saved: { configurationNumber: number; promised: number; ballot: number; last: number };
 
   /** The voters that have agreed to this node's latest pre-vote. */
   private readonly willing = new Set<string>();
   /** While this node is a candidate: the voters that have promised, each with its log (null for this node's own). */
   private readonly votes = new Map<string, Tail | null>();
   private isInvited = false;
-  /** While this node leads: the replication progress of each voter, including this node. */
-  private progress = new Map<string, VoterProgress>();
-  /** While this node leads: the index of the last entry of the log that it adopted in the election. */
-  private adopted = 0;
-  /** The schedule of this node's rounds while it leads, and otherwise null. */
-  private rounds: Rounds | null = null;
-  /** The number of the latest round of `append` messages that this node has sent as leader, or received as follower. */
+  /** What this node knows as the leader of its ballot. It is null in every other role. */
+  private leadership: Leadership | null = null;
+  /** The number of the latest round of `append` messages that this node has received from its leader. */
   private round = 0;
-
-  /** @param entries the entries found on disk, beginning with index `head.first` */
-  constructor(self: string, head: Head, entries: readonly Entry[]) {
-    this.self = self;
-    this.head = { ...head };
-    this.entries = [...entries];
-    this.bytes = bytesOf(entries);
-    this.decided = head.first - 1;
-    this.applied = head.first - 1;
-    this.stored = head.first - 1;
-    this.saved = {
-      configurationNumber: head.configuration.n,
-      promised: head.promised,
-      ballot: head.ballot,
-      last: this.last,
-    };
-  }
-
-  get last(): number {
-    return this.head.first + this.entries.length - 1;
-  }
-
-  get tail(): Tail {
-    return { ballot: this.head.ballot, first: this.head.first, entries: [...this.entries] };
-  }
-
-  entryAt(index: number): Entry {
-    assert(index >= this.head.first && index <= this.last, 'the index of an entry that is read lies within the log');
-    return this.entries[index - this.head.first];
-  }
-
-  get isVoter(): boolean {
-    return this.hasVote(this.self, this.head.disk);
-  }
-
-  hasVote(id: string, disk: number): boolean {
-    return this.head.configuration.voters.some((voter) => voter.id === id && voter.disk === disk);
-  }
-
-  get majority(): number {
-    return (this.head.configuration.voters.length >> 1) + 1;
-  }
 
   /** True if this node leads, or has received a message from its leader within `STICKY_MS`. */
   get hasLeader(): boolean {
@@ -211,10 +104,6 @@ export class GroupLog {
     return this.leader !== '' && this.now - this.heardAt < RESPONSIVE_MS;
   }
 
-  get isSaved(): boolean {
-    return this.unsavedFrom === null && this.saving === null;
-  }
-
   private become(role: Role): void {
     assert(NEXT_ROLES[this.role].includes(role), 'a voter changes its role only as NEXT_ROLES allows');
     if (this.leader !== '') this.formerLeader = this.leader;
@@ -223,37 +112,24 @@ export class GroupLog {
     this.heardAt = this.now;
     this.willing.clear();
     this.votes.clear();
-    this.progress.clear();
-    this.rounds = null;
-  }
-
-  /** Makes `index` the last decided, applied and stored entry, for a log that restarts after it. */
-  private resetIndexes(index: number): void {
-    this.decided = index;
-    this.applied = index;
-    this.stored = index;
-  }
-
-  /** Checks the log's invariants. It runs once for each save, and not for each command. */
-  private assertInvariants(): void {
-    const { first, ballot, promised } = this.head;
-    assert(first - 1 <= this.stored || breaks.settlesEarly, 'an entry leaves the log only after it is stored');
-    assert(this.stored <= this.applied, 'only applied entries are stored');
-    assert(this.applied <= this.decided, 'only decided entries are applied');
-    assert(this.decided <= this.last, 'the log reaches at least to its last decided entry');
-    assert(ballot <= promised, 'a voter accepts entries only under a ballot that it has promised');
+    this.leadership = null;
   }
 
   // ------------------------------------------------------------------ outputs
 
   takeSendings(): Sending[] {
-    if (this.rounds?.isDue(this.now)) this.replicate(this.rounds);
+    if (this.leadership?.rounds.isDue(this.now)) {
+      this.sentAt = this.now;
+      this.leadership.beginRound(this.now);
+      // A sole voter gets no response that would complete a round of reads, or would let it shorten its log.
+      if (this.majority === 1) this.advance();
+    }
     return this.outbox.length === 0 ? this.outbox : this.outbox.splice(0);
   }
 
   /** The time at which the caller must call `onWake`, or infinity. Read it after `takeSendings`. */
   get wakeAt(): number {
-    return this.rounds?.wakeAt ?? Number.POSITIVE_INFINITY;
+    return this.leadership?.rounds.wakeAt ?? Number.POSITIVE_INFINITY;
   }
 
   /**
@@ -261,75 +137,16 @@ export class GroupLog {
    * saves new entries when it sends them. The caller calls `onSaved` when the write is on disk.
    */
   takeSave(): Save | null {
-    if (this.unsavedFrom === null || this.saving !== null) return null;
-    const released = this.rounds?.released ?? this.last;
-    if (released < this.last && released < this.unsavedFrom) return null;
-    this.assertInvariants();
-    const start = Math.min(Math.max(this.unsavedFrom, this.head.first), this.last + 1);
-    const save = { head: { ...this.head }, start, entries: this.entries.slice(start - this.head.first) };
-    this.saving = { save, thenSend: this.unsavedSendings.splice(0) };
-    this.unsavedFrom = null;
-    return save;
+    return this.beginSave(this.leadership?.rounds.released ?? this.last);
   }
 
   onSaved(): void {
-    assert(this.saving !== null, 'a save is in flight when onSaved is called');
-    const { save, thenSend } = this.saving;
-    const { configuration, promised, ballot } = save.head;
-    const before = this.saved;
     // The promise is sent only now that it is on disk, so the election timeout starts now.
     if (this.isPromising && this.leader === '') this.heardAt = this.now;
-    this.saving = null;
-    this.saved = { configurationNumber: configuration.n, promised, ballot, last: save.start + save.entries.length - 1 };
-    pushAll(this.outbox, thenSend);
-    const isLatestPromise = configuration === this.head.configuration && promised === this.head.promised;
-    const hasNewEntries = before.last !== this.saved.last || before.ballot !== this.saved.ballot;
+    const { isLatestPromise, hasNewEntries } = this.endSave();
     if (this.role === 'leading') this.advance();
     else if (this.role === 'standing' && isLatestPromise) this.countPromise(this.self, null);
     else if (this.leader !== '' && hasNewEntries) this.acknowledge();
-  }
-
-  /**
-   * Marks the log as needing a save.
-   * @param from the index of the first entry that has changed; omitted if only the head has changed
-   */
-  private change(from = Number.POSITIVE_INFINITY): void {
-    this.unsavedFrom = Math.min(from, this.unsavedFrom ?? from);
-  }
-
-  send(to: string, body: Body): void {
-    this.outbox.push({ to, message: { configuration: this.head.configuration, disk: this.head.disk, body } });
-  }
-
-  /** Sends a message once the log's present state is on disk, so that a crash cannot undo what the message says. */
-  private sendWhenSaved(to: string, body: Body): void {
-    const sending = { to, message: { configuration: this.head.configuration, disk: this.head.disk, body } };
-    if (breaks.votesFromMemory) this.outbox.push(sending);
-    else if (this.unsavedFrom !== null) this.unsavedSendings.push(sending);
-    else if (this.saving !== null) this.saving.thenSend.push(sending);
-    else this.outbox.push(sending);
-  }
-
-  private get others(): string[] {
-    return this.head.configuration.voters.map((voter) => voter.id).filter((id) => id !== this.self);
-  }
-
-  /** The index of the last entry on disk, or `NO_INDEX` if the log on disk is of another ballot or configuration. */
-  private get savedLast(): number {
-    if (breaks.votesFromMemory) return this.last;
-    return this.isConfigurationSaved && this.saved.ballot === this.head.ballot ? this.saved.last : NO_INDEX;
-  }
-
-  private get isConfigurationSaved(): boolean {
-    return this.saved.configurationNumber === this.head.configuration.n;
-  }
-
-  /**
-   * True if this node's latest promise is not on disk yet. A new ballot would wait for the same slow disk, so meanwhile
-   * the node neither starts nor supports a pre-vote.
-   */
-  private get isPromising(): boolean {
-    return this.head.promised > (this.isConfigurationSaved ? this.saved.promised : 0);
   }
 
   // ------------------------------------------------------------------ inputs
@@ -340,7 +157,7 @@ export class GroupLog {
   }
 
   onWake(): void {
-    this.rounds?.onWake();
+    this.leadership?.rounds.onWake();
   }
 
   /**
@@ -349,22 +166,10 @@ export class GroupLog {
    * @param isRare true in the second case, in which a leader sends a heartbeat at every call
    */
   tick(isRare = false): void {
-    if (this.role === 'leading') this.tickAsLeader(isRare);
-    else if (this.mayStand && this.isVoter) this.askIfDue();
+    if (this.leadership !== null) {
+      if (!this.leadership.tick(isRare, this.now)) this.become('following');
+    } else if (this.mayStand && this.isVoter) this.askIfDue();
     else if (this.role !== 'following') this.become('following');
-  }
-
-  private tickAsLeader(isRare: boolean): void {
-    const inTouch = [...this.progress].filter(
-      ([id, progress]) => id === this.self || progress.silentMs(this.now) < ELECTION_TIMEOUT_MS,
-    );
-    if (inTouch.length < this.majority) {
-      this.become('following');
-      return;
-    }
-    const rounds = this.rounds!;
-    if (isRare || this.now - rounds.sentToAllAt >= HEARTBEAT_MS) rounds.sendToAll();
-    rounds.tick(this.decided, this.now);
   }
 
   /** Repeats a pre-vote that has no majority yet, or starts one when the election timeout has passed. */
@@ -397,7 +202,7 @@ export class GroupLog {
    */
   onSignOfLife(from: string): void {
     if (from === this.leader) this.heardAt = this.now;
-    const progress = this.progress.get(from);
+    const progress = this.leadership?.progress.get(from);
     if (progress !== undefined) progress.heardAt = this.now;
   }
 
@@ -407,7 +212,7 @@ export class GroupLog {
    */
   onLinkDown(id: string): void {
     if (id === this.leader) this.heardAt = Math.min(this.heardAt, this.now - STICKY_MS);
-    this.progress.get(id)?.onGap(Number.POSITIVE_INFINITY, 0);
+    this.leadership?.progress.get(id)?.onGap(Number.POSITIVE_INFINITY, 0);
   }
 
   step(from: string, { configuration, disk, body }: Message): void {
@@ -482,15 +287,6 @@ export class GroupLog {
     this.resetIndexes(first - 1);
   }
 
-  /**
-   * Records that this node is receiving the group's keys as a voter of the next configuration, and must not drop them.
-   */
-  keep(): void {
-    if (this.head.keeps) return;
-    this.head.keeps = true;
-    this.change();
-  }
-
   // ------------------------------------------------------------------ elections
 
   /** Starts a pre-vote: checks whether a majority would promise, before any ballot is raised. */
@@ -559,38 +355,7 @@ export class GroupLog {
     this.become('leading');
     this.hasHadLeader = true;
     this.install({ ballot: this.head.promised, first, entries });
-    this.progress = new Map(this.head.configuration.voters.map((voter) => [voter.id, new VoterProgress(this.now)]));
-    this.adopted = this.last;
-    this.round = 0;
-    this.rounds = new Rounds(this.progress.size, this.adopted);
-  }
-
-  /** Replaces this node's log with the complete log of a leader or voter. */
-  private install(tail: Tail): void {
-    const { ballot, first, entries } = tail;
-    const { head } = this;
-    const isFork = this.contradicts(tail);
-    const from = isFork ? first : Math.max(first, head.first);
-    if (isFork) this.forks++;
-    if (isFork || first > this.decided + 1) {
-      this.doubt();
-      this.entries = [];
-      head.first = first;
-      this.resetIndexes(first - 1);
-    }
-    this.entries = [...this.entries.slice(0, from - head.first), ...entries.slice(from - first)];
-    this.bytes = bytesOf(this.entries);
-    head.ballot = ballot;
-    this.change(from);
-    assert(this.last >= this.decided, 'an installed log reaches to the last decided entry');
-  }
-
-  /** Returns true if the log of a later ballot lacks an entry that this voter knows to be decided. */
-  private contradicts({ first, entries }: Tail): boolean {
-    if (first + entries.length - 1 < this.decided) return true;
-    for (let index = Math.max(first, this.head.first); index <= this.decided; index++)
-      if (!areAlike(this.entryAt(index), entries[index - first])) return true;
-    return false;
+    this.leadership = new Leadership(this, this.now);
   }
 
   private onOutvoted(from: string, promised: number): void {
@@ -599,10 +364,10 @@ export class GroupLog {
     // An invited candidate retries at once with a higher ballot. Any other candidate continues with its own ballot,
     // because the owner of the higher one may be stuck on a hanging disk.
     if (this.role === 'standing' && this.isInvited) this.stand(true);
-    else if (this.role === 'leading') {
-      this.progress.get(from)!.hasOutvoted = true;
-      const supporters = [...this.progress.values()].filter((progress) => !progress.hasOutvoted);
-      if (supporters.length < this.majority) this.become('following');
+    else if (this.leadership !== null) {
+      const { progress } = this.leadership;
+      progress.get(from)!.hasOutvoted = true;
+      if (progress.size - this.leadership.outvoters < this.majority) this.become('following');
     }
   }
 
@@ -647,28 +412,6 @@ export class GroupLog {
     this.decide(Math.min(append.decided, this.last));
   }
 
-  /**
-   * Drops the settled entries if the store is far behind them. The leader does not wait for a slow store, so the log
-   * would grow without limit. The store then catches up by anti-entropy, as if this voter had missed the entries.
-   * @param first the index of the first entry that is not settled
-   */
-  private skipBacklog(first: number): void {
-    if (first - 1 <= this.applied || !MAX_BACKLOG_BYTES.isExceededBy(this.bytes)) return;
-    const backlog = this.entries.slice(this.applied + 1 - this.head.first, first - this.head.first);
-    if (!MAX_BACKLOG_BYTES.isExceededBy(bytesOf(backlog))) return;
-    this.doubt();
-    this.decided = Math.max(this.decided, first - 1);
-    this.applied = first - 1;
-    this.stored = first - 1;
-    this.trim(first);
-  }
-
-  private add(entry: Entry): void {
-    this.entries.push(entry);
-    this.bytes += bytesOf([entry]);
-    this.change(this.last);
-  }
-
   private acknowledge(): void {
     const { ballot, promised } = this.head;
     if (ballot !== promised) return;
@@ -682,30 +425,9 @@ export class GroupLog {
   private decide(upTo: number): void {
     if (upTo <= this.decided) return;
     this.decided = upTo;
-    this.rounds?.onDecided(upTo);
+    this.leadership?.rounds.onDecided(upTo);
     const entry = this.entryAt(upTo);
     if (entry.kind === 'configuration') this.beginConfiguration(entry.configuration);
-  }
-
-  /**
-   * Removes settled entries from the start of the log. An entry stays until this node's own store has it on disk too,
-   * so that the store misses nothing.
-   * @param first the index of the first entry that is not settled
-   */
-  private trim(first: number): void {
-    const lastToRemove = Math.min(first - 1, breaks.settlesEarly ? this.applied : this.stored);
-    const count = lastToRemove + 1 - this.head.first;
-    if (count <= 0) return;
-    this.bytes -= bytesOf(this.entries.splice(0, count));
-    this.head.first += count;
-    this.change();
-  }
-
-  // ------------------------------------------------------------------ the store
-
-  onApplied(index: number): void {
-    assert(index === this.applied + 1 && index <= this.decided, 'only decided entries are applied, and in index order');
-    this.applied = index;
   }
 
   /**
@@ -719,35 +441,18 @@ export class GroupLog {
     if (this.role === 'leading') this.advance();
   }
 
-  /** Records that the store may lack settled entries, so that it must catch up from other voters. */
-  doubt(): void {
-    this.head.isWhole = false;
-    this.gaps++;
-    this.change();
-  }
-
-  /**
-   * Records that the store has caught up, and has all settled entries on disk.
-   * @param gaps the value of `this.gaps` before the stores were compared
-   */
-  onWhole(gaps: number): void {
-    if (gaps !== this.gaps) return;
-    this.head.isWhole = true;
-    this.change();
-  }
-
   // ------------------------------------------------------------------ leading
 
   /** True if this node leads and the log that it adopted is decided. Only then does it know all decided entries. */
   get isEstablished(): boolean {
-    return this.role === 'leading' && this.atMajority('last') >= this.adopted;
+    return this.leadership?.isEstablished ?? false;
   }
 
   /**
    * True if a voter has promised a higher ballot than this leader's. That voter can rejoin only after a new election.
    */
   get isOutvoted(): boolean {
-    return [...this.progress.values()].some((progress) => progress.hasOutvoted);
+    return (this.leadership?.outvoters ?? 0) > 0;
   }
 
   /**
@@ -759,14 +464,14 @@ export class GroupLog {
     assert(this.entries.at(-1)?.kind !== 'configuration', 'no entry follows the one that names the next configuration');
     const { bytes } = this;
     this.add(entry);
-    this.rounds!.onEntry(this.bytes - bytes, writer, this.now);
+    this.leadership!.rounds.onEntry(this.bytes - bytes, writer, this.now);
     if (entry.kind !== 'records') this.hurry();
     return this.last;
   }
 
   /** Makes a leader send its entries to all voters without delay, and tell them as soon as the entries are decided. */
   hurry(): void {
-    this.rounds?.hurry(this.last, this.decided);
+    this.leadership?.rounds.hurry(this.last, this.decided);
   }
 
   /**
@@ -775,27 +480,23 @@ export class GroupLog {
    */
   confirm(): number {
     assert(this.role === 'leading', 'only a leader has its ballot confirmed');
-    this.rounds!.onRead();
-    return this.round + 1;
+    this.leadership!.rounds.onRead();
+    return this.leadership!.round + 1;
   }
 
   /** The latest round that a majority has acknowledged under this leader's ballot. */
   get confirmed(): number {
-    return breaks.readsUnconfirmed ? Number.POSITIVE_INFINITY : this.atMajority('round');
+    return breaks.readsUnconfirmed ? Number.POSITIVE_INFINITY : (this.leadership?.atMajority('round') ?? NO_INDEX);
   }
 
   /** Returns the other voters that are responding to this leader and have the entry at `index` on disk. */
   holdersOf(index: number): string[] {
-    return this.others.filter((id) => {
-      const progress = this.progress.get(id);
-      if (progress === undefined || progress.hasOutvoted) return false;
-      return progress.last >= index && progress.silentMs(this.now) < RESPONSIVE_MS;
-    });
+    return this.leadership?.holdersOf(index, this.now) ?? [];
   }
 
   /** Sets which voters get only heartbeats from this leader, because of their disks (`VoterProgress.isSpared`). */
   spare(isSpared: (id: string) => boolean): void {
-    for (const [id, progress] of this.progress) progress.isSpared = isSpared(id);
+    for (const [id, progress] of this.leadership?.progress ?? []) progress.isSpared = isSpared(id);
   }
 
   /**
@@ -813,66 +514,24 @@ export class GroupLog {
     if (successor !== '') this.send(successor, { kind: 'invite', ballot: this.head.ballot });
   }
 
-  /** Returns the highest value of a progress field that a majority of the voters has reached. */
-  private atMajority(field: 'last' | 'stored' | 'round'): number {
-    const own = { last: this.savedLast, stored: this.stored, round: this.round }[field];
-    const all = [...this.progress].map(([id, progress]) => (id === this.self ? own : progress[field]));
-    return all.sort((a, b) => b - a)[this.majority - 1] ?? NO_INDEX;
-  }
-
-  private onAppendResponse(from: string, response: Extract<Body, { kind: 'appended' | 'gap' }>): void {
+  private onAppendResponse(from: string, response: AppendResponse): void {
     if (response.kind === 'appended' && response.last > this.last) {
       // This node has led under the same ballot before its disk was rolled back.
       this.forks++;
       this.stepDown(this.self);
       return;
     }
-    const progress = this.progress.get(from)!;
-    progress.heardAt = this.now;
-    if (response.kind === 'appended') progress.onAppended(response.round, response.last, response.stored);
-    else progress.onGap(response.round, response.held);
-    if (progress.next === WHOLE_LOG && !progress.isFull) this.rounds!.sendToAllNow();
+    this.leadership!.onResponse(from, response, this.now);
     this.advance();
   }
 
   /** Removes the entries that a majority has stored, and decides those that a majority has in its log on disk. */
   private advance(): void {
-    const rounds = this.rounds!;
-    const settled = breaks.settlesEarly ? this.decided : this.atMajority('stored');
+    const leadership = this.leadership!;
+    const settled = breaks.settlesEarly ? this.decided : leadership.atMajority('stored');
     // A voter stops being whole if an entry leaves the log before that voter has it and knows that it is decided.
-    this.trim(Math.min(settled, rounds.toldToAll) + 1);
-    this.completeRounds(rounds);
-    this.decide(this.atMajority('last'));
-  }
-
-  private completeRounds(rounds: Rounds): void {
-    for (let round: Round | null; (round = rounds.awaited) !== null;) {
-      const others: string[] = [];
-      for (const [id, progress] of this.progress)
-        if (progress.round >= round.number && progress.last >= round.last) others.push(id);
-      if (others.length + Number(this.savedLast >= round.last) < this.majority) return;
-      rounds.onComplete(others, this.now);
-    }
-  }
-
-  /**
-   * Begins a round, in which each receiver gets an `append` with the entries that it has not been sent yet. A voter
-   * that is silent, far behind or out of disk space gets only a heartbeat.
-   */
-  private replicate(rounds: Rounds): void {
-    const { head, last, decided } = this;
-    const round = ++this.round;
-    this.sentAt = this.now;
-    const partners = rounds.begin(round, last, decided, this.now);
-    for (const [id, progress] of this.progress) {
-      if (id === this.self || partners?.includes(id) === false) continue;
-      const isSent = !progress.isFull && progress.silentMs(this.now) < ELECTION_TIMEOUT_MS;
-      const start = isSent ? Math.max(head.first, progress.next) : last + 1;
-      const entries = this.entries.slice(start - head.first);
-      if (isSent) progress.onSent(round, last, bytesOf(entries));
-      this.send(id, { kind: 'append', ballot: head.ballot, round, first: head.first, start, decided, entries });
-    }
-    // A sole voter gets no response that would complete a round of reads, or would let it shorten its log.
-    if (this.majority === 1) this.advance();
+    this.trim(Math.min(settled, leadership.rounds.toldToAll) + 1);
+    leadership.completeRounds(this.now);
+    this.decide(leadership.atMajority('last'));
   }
 }

@@ -10,7 +10,7 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { type Holding, holdingOf } from '../../cluster/admin-rpc.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { HEARTBEAT_MS } from '../../cluster/consensus/log.ts';
+import { HEARTBEAT_MS } from '../../cluster/consensus/leadership.ts';
 import type { Planned } from '../../cluster/membership/layout-planner.ts';
 import { TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { sleep } from '../../ports/clock.ts';

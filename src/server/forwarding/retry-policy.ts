@@ -5,7 +5,7 @@
 
 import { transferMs } from '../../cluster/bus/fragments.ts';
 import { ANSWER_MS, STALLED_MS } from '../../cluster/consensus/deps.ts';
-import { ELECTION_TIMEOUT_MS } from '../../cluster/consensus/log.ts';
+import { ELECTION_TIMEOUT_MS } from '../../cluster/consensus/leadership.ts';
 
 /** How long a command without a coordinator is retried, in ms. A large command gets its transfer time in addition. */
 export const COMMAND_TIMEOUT_MS = 5000;
