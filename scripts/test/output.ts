@@ -93,7 +93,7 @@ export class Output implements RunListener {
     const now = performance.now();
     const seconds = (now - (this.running.get(file) ?? now)) / 1000;
     this.running.delete(file);
-    if (!this.seconds.has(file)) this.seconds.set(file, seconds);
+    this.seconds.getOrInsert(file, seconds);
     this.results.set(file, result);
     if (this.ticker !== null && !hasFailed(result)) return;
     const line = `${this.progress} ${hasFailed(result) ? 'FAIL' : 'ok  '} ${file}`;
@@ -134,7 +134,7 @@ export class Output implements RunListener {
     const byReason = new Map<string, string[]>();
     for (const [file, result] of this.results)
       for (const { name, why } of testsOf(result, 'skipped'))
-        byReason.set(why, [...(byReason.get(why) ?? []), `${file}: ${name}`]);
+        byReason.getOrInsertComputed(why, () => []).push(`${file}: ${name}`);
     if (byReason.size === 0) return;
     this.print('\nSkipped (docs/internals/TESTING.md says how to install these programs):');
     for (const [reason, tests] of byReason) {

@@ -62,14 +62,14 @@ export class Allowance {
   release(): void {
     this.take(-this.bytes);
   }
+
+  [Symbol.dispose](): void {
+    this.release();
+  }
 }
 
 /** Runs `work` with an allowance, which is released when the work has ended in any way. */
 export async function withAllowance<T>(budget: Budget, work: (allowance: Allowance) => Promise<T>): Promise<T> {
-  const allowance = new Allowance(budget);
-  try {
-    return await work(allowance);
-  } finally {
-    allowance.release();
-  }
+  using allowance = new Allowance(budget);
+  return await work(allowance);
 }

@@ -297,7 +297,7 @@ export class Config {
         for (const [slot, old] of before) put(slot, old);
         return refusal(name, read.refusal);
       }
-      if (!before.has(slot)) before.set(slot, slot.text);
+      before.getOrInsert(slot, slot.text);
       put(slot, directive.merge?.(slot.text, read.value, false) ?? read.value);
     }
     for (const [name] of pairs) {

@@ -316,7 +316,7 @@ export class FetchedValues {
   }
 
   set(key: string, field: string | null, value: string | null): void {
-    this.byField.set(field, (this.byField.get(field) ?? new Map()).set(key, value));
+    this.byField.getOrInsertComputed(field, () => new Map()).set(key, value);
   }
 }
 

@@ -293,7 +293,7 @@ export class Users {
     });
     if (wrong.length > 0) return [...wrong, NOTHING_CHANGED].join(' ');
     this.inFile = lines.map(wordsOfLine);
-    if (!users.has(DEFAULT)) users.set(DEFAULT, isShared ? this.default : this.usualDefault());
+    users.getOrInsertComputed(DEFAULT, () => (isShared ? this.default : this.usualDefault()));
     for (const name of [...this.byName.keys()]) if (!users.has(name)) this.remove(name);
     for (const user of users.values()) this.put(user);
     return null;

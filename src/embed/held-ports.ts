@@ -42,4 +42,8 @@ export class HeldPorts {
   release(): void {
     for (const socket of this.sockets.splice(0)) socket.destroy();
   }
+
+  [Symbol.dispose](): void {
+    this.release();
+  }
 }

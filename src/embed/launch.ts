@@ -12,7 +12,7 @@ export async function launch(directives: Directives): Promise<RunningServer> {
   const host = hostOf(asked);
   const log = logOf(directives, asked);
   const node = new HostedNode();
-  const held = new HeldPorts();
+  using held = new HeldPorts();
   try {
     const free: Directives = {};
     if (!Number(directives.port)) free.port = await held.take(host);
@@ -42,7 +42,5 @@ export async function launch(directives: Directives): Promise<RunningServer> {
     node.kill();
     log.close();
     throw error;
-  } finally {
-    held.release();
   }
 }

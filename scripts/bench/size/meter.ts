@@ -22,7 +22,7 @@ class Usage {
       this.peakBytes = Math.max(this.peakBytes, child.rss());
       const us = tryOr(() => processorUs(child.pid), null);
       if (us === null) continue;
-      if (!this.firstUs.has(child)) this.firstUs.set(child, us);
+      this.firstUs.getOrInsert(child, us);
       this.lastUs.set(child, us);
     }
   }

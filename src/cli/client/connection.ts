@@ -218,6 +218,10 @@ export class ToolConnection {
     // A stalled server never closes its side, which must not keep the process from ending.
     if (this.waiting.length <= this.probes) this.socket.unref();
   }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
 }
 
 export type Call = ToolConnection['call'];

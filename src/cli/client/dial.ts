@@ -48,7 +48,7 @@ export async function dial(
     : net.connect;
   const open = (at: OneAddress) => connect({ host, port, ...at });
   const late = new AbortController();
-  const timer = timeoutMs > 0 ? setTimeout(() => late.abort(new Error('no answer in time')), timeoutMs) : undefined;
+  using _timer = timeoutMs > 0 ? setTimeout(() => late.abort(new Error('no answer in time')), timeoutMs) : undefined;
   try {
     const socket = await connectToAny(host, open, late.signal);
     socket.setKeepAlive(true, KEEP_ALIVE_MS);
@@ -56,7 +56,5 @@ export async function dial(
     return socket;
   } catch (error) {
     throw new Error(`can't connect to ${formatAddress(host, port)}: ${inWords(error as Error)}`);
-  } finally {
-    clearTimeout(timer);
   }
 }

@@ -199,13 +199,9 @@ export async function withNode<T>(
   work: (node: ToolConnection) => Promise<T>,
   address?: string,
 ): Promise<T> {
-  const node = await connectTo(target, address);
+  using node = await connectTo(target, address);
   node.dropIfFrozen(placeOf(target, address));
-  try {
-    return await work(node);
-  } finally {
-    node.close();
-  }
+  return await work(node);
 }
 
 export type Fields = Record<string, Reply>;

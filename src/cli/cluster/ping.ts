@@ -20,14 +20,10 @@ export interface PingOptions extends Target {
 
 /** Rejects unless the node answers `PING`. The errors `NOAUTH` and `LOADING` count as answers. */
 async function checkAlive(target: Target): Promise<void> {
-  const node = await ToolConnection.to(placeOf(target), undefined, CONNECT_MS);
-  try {
-    await node.ask(CONNECT_MS, 'PING').catch((error: Error) => {
-      if (!/^(NOAUTH|LOADING)/.test(error.message)) throw error;
-    });
-  } finally {
-    node.close();
-  }
+  using node = await ToolConnection.to(placeOf(target), undefined, CONNECT_MS);
+  await node.ask(CONNECT_MS, 'PING').catch((error: Error) => {
+    if (!/^(NOAUTH|LOADING)/.test(error.message)) throw error;
+  });
 }
 
 async function checkReady(target: Target): Promise<void> {

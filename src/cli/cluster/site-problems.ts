@@ -87,7 +87,7 @@ function problemsWith(site: OtherSite, members: readonly MemberView[], all: read
 function findRefusals(members: readonly MemberView[]): Problem[] {
   const byReason = new Map<string, Set<string>>();
   for (const { address, why } of members.flatMap(({ view }) => view?.refused ?? []))
-    byReason.set(why, (byReason.get(why) ?? new Set()).add(address));
+    byReason.getOrInsertComputed(why, () => new Set()).add(address);
   return [...byReason].map(([why, addresses]) => {
     const where = [...addresses].filter(Boolean).sort().join(', ');
     return { what: `the link with another site is refused${where && ` (${where})`}`, advice: why };

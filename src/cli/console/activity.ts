@@ -73,7 +73,7 @@ export async function activity(observer: Observer): Promise<Activity> {
           return read(await ask(await nodes.at(observer.addressOf(node), 'activity'), command), node);
         } catch (error) {
           const why = error instanceof Error ? error.message : String(error);
-          refused.set(why, [...(refused.get(why) ?? []), node.address]);
+          refused.getOrInsertComputed(why, () => []).push(node.address);
           return null;
         }
       }),

@@ -130,8 +130,7 @@ export class Nodes {
   }
 
   ownWorkAt(address: string): OwnWork {
-    if (!this.ownWork.has(address)) this.ownWork.set(address, new OwnWork(this.sent));
-    return this.ownWork.get(address)!;
+    return this.ownWork.getOrInsertComputed(address, () => new OwnWork(this.sent));
   }
 
   /** Runs `work` on a connection that nothing else uses, and closes it. Only nodes of the cluster are dialled. */

@@ -56,8 +56,12 @@ async function consumersOf(
   const released: PendingFacts[] = [];
   const all = new Map<string, ConsumerFacts>();
   const named = (name: string, idle: number) => {
-    if (!all.has(name)) all.set(name, { name, seen: Date.now() - idle, active: Date.now() - idle, pending: [] });
-    return all.get(name)!;
+    return all.getOrInsertComputed(name, () => ({
+      name,
+      seen: Date.now() - idle,
+      active: Date.now() - idle,
+      pending: [],
+    }));
   };
   for (const { name, idle } of listOf(await call('XINFO', 'CONSUMERS', key, group))) named(String(name), Number(idle));
   for await (const page of pendingPages(call, key, group))

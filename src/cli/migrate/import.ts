@@ -126,25 +126,21 @@ async function withTargetWriter(
   give: (targetWriter: TargetWriter) => Promise<void>,
   followers: Followers | null = null,
 ): Promise<TargetWriter> {
-  const node = await open(options);
-  try {
-    const format = formatOf(infoFields(String(await node.call('INFO', 'server'))));
-    const targetWriter = new TargetWriter(node, options.replace === true, format);
-    targetWriter.keeps = options.keep === true;
-    targetWriter.omissions.allowed = options.allowMissing ?? [];
-    targetWriter.pipeline.limits = await limitsOf(node);
-    const evictions = await watchEvictions(node, options);
-    {
-      using _progress = showProgress(() => progressOf(targetWriter) + (followers?.hasFallenBehind ? ', behind' : ''));
-      await give(targetWriter);
-    }
-    await targetWriter.pipeline.idle();
-    const evicted = await evictions();
-    if (evicted !== null) targetWriter.reportFailure('the target', evicted);
-    return targetWriter;
-  } finally {
-    node.close();
+  using node = await open(options);
+  const format = formatOf(infoFields(String(await node.call('INFO', 'server'))));
+  const targetWriter = new TargetWriter(node, options.replace === true, format);
+  targetWriter.keeps = options.keep === true;
+  targetWriter.omissions.allowed = options.allowMissing ?? [];
+  targetWriter.pipeline.limits = await limitsOf(node);
+  const evictions = await watchEvictions(node, options);
+  {
+    using _progress = showProgress(() => progressOf(targetWriter) + (followers?.hasFallenBehind ? ', behind' : ''));
+    await give(targetWriter);
   }
+  await targetWriter.pipeline.idle();
+  const evicted = await evictions();
+  if (evicted !== null) targetWriter.reportFailure('the target', evicted);
+  return targetWriter;
 }
 
 const progressOf = ({ keys, changes }: TargetWriter) =>

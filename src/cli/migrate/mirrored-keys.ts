@@ -102,7 +102,7 @@ export class MirroredKeys {
     this.digests.set(db, key, digest);
     if (hasOnlyExpired) return;
     if (groups === null) this.streams.get(db)?.delete(key);
-    else this.streams.set(db, (this.streams.get(db) ?? new Map()).set(key, groups));
+    else this.streams.getOrInsertComputed(db, () => new Map()).set(key, groups);
     if (this.target !== null) this.targetDigests.set(db, key, UNREAD);
     await this.targetWriter.key(read);
   }

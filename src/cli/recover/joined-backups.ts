@@ -176,7 +176,7 @@ export class JoinedBackups {
       const page = new Map<string, Copies>();
       for (const { engine, rows } of walks)
         for (const row of rows.splice(0, rows.findLastIndex(({ pos }) => pos < to) + 1))
-          page.set(row.key, [...(page.get(row.key) ?? []), { engine, row }]);
+          page.getOrInsertComputed(row.key, () => []).push({ engine, row });
       yield page.values();
     }
   }
@@ -186,6 +186,10 @@ export class JoinedBackups {
       await engine.close().catch(() => {});
       remove();
     }
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 }
 

@@ -66,18 +66,14 @@ async function withBackups(
 ): Promise<RestoreCounts> {
   const nodes: string[] = [];
   for (const directory of directories) pushAll(nodes, await verifiedNodeBackups(directory));
-  const backups = await JoinedBackups.open(nodes, options.work);
-  try {
-    const missing = backups.missingMembers.map((id) => id.slice(0, 8)).join(', ');
-    if (missing !== '') {
-      const lacks = `the backups of these members are not given: ${missing}`;
-      if (!options.partial) throw new Error(`${lacks}; name them too, or pass --partial if keys may be missing or old`);
-      printProgress(lacks);
-    }
-    return await use(backups);
-  } finally {
-    await backups.close();
+  await using backups = await JoinedBackups.open(nodes, options.work);
+  const missing = backups.missingMembers.map((id) => id.slice(0, 8)).join(', ');
+  if (missing !== '') {
+    const lacks = `the backups of these members are not given: ${missing}`;
+    if (!options.partial) throw new Error(`${lacks}; name them too, or pass --partial if keys may be missing or old`);
+    printProgress(lacks);
   }
+  return await use(backups);
 }
 
 /** Chooses the keys that the options ask for, and knows which patterns have matched none. */

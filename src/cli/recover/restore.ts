@@ -55,16 +55,12 @@ export async function restore(backup: string, directory: string): Promise<void> 
 async function checkAndMark(directory: string): Promise<void> {
   const damage: string[] = [];
   const log: Log = { debug() {}, info() {}, warn() {}, error: (_, message) => void damage.push(message) };
-  const engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES });
-  try {
-    await engine.open();
-    await engine.readJournal(async () => {});
-    const found = damage[0] ?? (await engine.verify());
-    if (found !== null) throw new Error(`it is damaged: ${found}`);
-    await engine.setMeta('restored', systemRandom.bytes(8));
-  } finally {
-    await engine.close();
-  }
+  await using engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES });
+  await engine.open();
+  await engine.readJournal(async () => {});
+  const found = damage[0] ?? (await engine.verify());
+  if (found !== null) throw new Error(`it is damaged: ${found}`);
+  await engine.setMeta('restored', systemRandom.bytes(8));
 }
 
 /** Makes signals end the process through its `exit` event, on which the temporary copies of files are removed. */

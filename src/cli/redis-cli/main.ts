@@ -121,24 +121,20 @@ class Session {
   private async runLines(): Promise<void> {
     const { stdin, stdout } = this.terminal;
     const prompt = `${placeOf(this.options)}> `;
-    const lines = createInterface(
+    using lines = createInterface(
       stdin.isTTY ? { input: stdin, output: stdout, prompt } : { input: stdin.setEncoding('latin1') },
     );
     let isOpen = true;
     lines.once('close', () => (isOpen = false));
     // Readline intercepts ^C, which must also end a command that is blocked.
     lines.on('SIGINT', () => process.kill(process.pid, 'SIGINT'));
-    try {
-      lines.prompt();
-      for await (const line of lines) {
-        const args = splitInline(stdin.isTTY ? bytesOf(line) : line);
-        if (args === null) stdout.write('Invalid argument(s)\n');
-        else if (/^(quit|exit)$/i.test(args[0] ?? '')) return;
-        else if (args.length > 0) await this.runCommand(args);
-        if (isOpen) lines.prompt();
-      }
-    } finally {
-      lines.close();
+    lines.prompt();
+    for await (const line of lines) {
+      const args = splitInline(stdin.isTTY ? bytesOf(line) : line);
+      if (args === null) stdout.write('Invalid argument(s)\n');
+      else if (/^(quit|exit)$/i.test(args[0] ?? '')) return;
+      else if (args.length > 0) await this.runCommand(args);
+      if (isOpen) lines.prompt();
     }
   }
 

@@ -100,7 +100,7 @@ export class FailureDetector {
 
   /** Starts tracking a peer, which counts as alive until a request fails. Does nothing if the peer is known. */
   add(id: string, now: number): void {
-    if (!this.peers.has(id)) this.peers.set(id, new PeerRecord(now));
+    this.peers.getOrInsertComputed(id, () => new PeerRecord(now));
   }
 
   // ------------------------------------------------------------------ observations

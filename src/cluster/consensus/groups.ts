@@ -276,7 +276,7 @@ export class Groups {
     if (this.all.length === 0) await this.lostWrites.open();
     this.coming = [];
     for (const declared of list.filter(({ name }) => this.named(name) === undefined)) {
-      if (!this.files.has(declared.name)) this.files.set(declared.name, new LogFile(engine, declared.name, []));
+      this.files.getOrInsertComputed(declared.name, () => new LogFile(engine, declared.name, []));
       this.coming.push(await this.makeGroup(declared, identity.clusterId, false));
     }
   }

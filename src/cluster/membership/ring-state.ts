@@ -226,8 +226,7 @@ export class Ring {
    */
   confirm(p: number, id: string): boolean {
     if (!this.isMoving(p)) return false;
-    const set = this.confirmed.get(p) ?? new Set();
-    this.confirmed.set(p, set.add(id));
+    const set = this.confirmed.getOrInsertComputed(p, () => new Set()).add(id);
     if (!this.confirmingHomes(p).every((x) => set.has(x))) return false;
     this.serving[p] = null;
     this.invalidate(p);

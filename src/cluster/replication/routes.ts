@@ -187,8 +187,7 @@ export class Routes {
     const { nodeNames } = this;
     let name = '';
     for (const id of ids) {
-      if (!nodeNames.has(id)) nodeNames.set(id, String.fromCharCode(FIRST_NODE_NAME + nodeNames.size));
-      name += nodeNames.get(id);
+      name += nodeNames.getOrInsertComputed(id, () => String.fromCharCode(FIRST_NODE_NAME + nodeNames.size));
     }
     return name;
   }

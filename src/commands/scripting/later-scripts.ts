@@ -37,8 +37,7 @@ export function callsBeforeTheirScript({ server, table }: CommandContext, transa
     } else if (BY_SHA.has(spec.name)) {
       const sha = scriptOf(argv).name;
       if (brought.has(sha) || (!isFlushed && wasCached(sha))) continue;
-      if (!waiting.has(sha)) waiting.set(sha, []);
-      waiting.get(sha)!.push(argv);
+      waiting.getOrInsertComputed(sha, () => []).push(argv);
     }
   }
   return early;

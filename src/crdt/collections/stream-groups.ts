@@ -238,8 +238,7 @@ export function leftoversIn(items: Items, context: Context): (e: Entry) => boole
   return ({ field, actor, hlc }) => {
     if (![ORIGIN, GROUP, CONSUMER, PENDING].includes(field.charCodeAt(1))) return false;
     const [group] = partsOf(field);
-    if (!proven.has(group)) proven.set(group, provenFor(group));
-    return proven.get(group)!.has(actor, hlc);
+    return proven.getOrInsertComputed(group, () => provenFor(group)).has(actor, hlc);
   };
 }
 

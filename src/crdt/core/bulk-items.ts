@@ -467,8 +467,7 @@ export class BulkReader {
   /** Registers the loaded items, so that the next decoder of the same bytes can take them from `readAheadAt`. */
   offerToNextReader(): void {
     const { buf } = this.r;
-    const known = itemsReadAhead.get(buf) ?? new Map<number, BulkReader>();
-    itemsReadAhead.set(buf, known.set(this.start, this));
+    itemsReadAhead.getOrInsertComputed(buf, () => new Map()).set(this.start, this);
   }
 
   /**

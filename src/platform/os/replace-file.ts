@@ -32,12 +32,10 @@ const WITHOUT_FSYNC = ['EINVAL', 'EBADF', 'ENOTSUP', 'EOPNOTSUPP', 'ENOSYS'];
 
 /** Makes changes to a directory's list of files safe from a power cut, where the file system can do that. */
 export async function syncDirectory(directory: string): Promise<void> {
-  const handle = await fs.promises.open(directory);
+  await using handle = await fs.promises.open(directory);
   try {
     await handle.sync();
   } catch (error) {
     if (!WITHOUT_FSYNC.includes((error as NodeJS.ErrnoException).code ?? '')) throw error;
-  } finally {
-    await handle.close();
   }
 }

@@ -106,15 +106,11 @@ export class SqliteBackup implements Backup {
       // The backup opens `data.db` by its path, so that path must still lead to the open file.
       await this.original.checkFiles();
       await this.original.journal.keepFor(this);
-      const rows = new Handle(path.join(this.original.directory, DATA));
+      await using rows = new Handle(path.join(this.original.directory, DATA));
       await rows.open('copier');
-      try {
-        // This lets the copy shrink even if the original can't. On a file that can shrink, the pragma would be a write.
-        if (!(await rows.pages()).canShrink) await rows.exec('PRAGMA auto_vacuum = INCREMENTAL');
-        await rows.exec(vacuumInto(await this.make(DATA)));
-      } finally {
-        await rows.close();
-      }
+      // This lets the copy shrink even if the original can't. On a file that can shrink, the pragma would be a write.
+      if (!(await rows.pages()).canShrink) await rows.exec('PRAGMA auto_vacuum = INCREMENTAL');
+      await rows.exec(vacuumInto(await this.make(DATA)));
     });
   }
 

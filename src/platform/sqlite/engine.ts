@@ -225,6 +225,10 @@ export class SqliteEngine extends RowReader implements Engine {
     this.owner = false;
   }
 
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
   putHints(hints: HintRow[]): Promise<void> {
     return this.hints.put(hints);
   }
@@ -417,7 +421,7 @@ export class SqliteEngine extends RowReader implements Engine {
 
   async verify(): Promise<string | null> {
     // The check uses a connection of its own, so that clients' reads need not wait for it.
-    const checker = new Handle(this.data.file);
+    await using checker = new Handle(this.data.file);
     try {
       // A row with a damaged database number sorts first or last, and no other read would reach it.
       await this.readFirstAndLast();
@@ -429,8 +433,6 @@ export class SqliteEngine extends RowReader implements Engine {
     } catch (error) {
       if (isCorrupt(error)) return (error as Error).message;
       throw error;
-    } finally {
-      await checker.close();
     }
   }
 

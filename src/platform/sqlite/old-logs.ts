@@ -94,14 +94,10 @@ const locationOf = (cell: string) => cell.split(' ').map(Number);
 async function readLongBatch(journal: string, cell: string): Promise<Buffer> {
   const [file, at, length] = locationOf(cell);
   if (![file, at, length].every((n) => Number.isSafeInteger(n) && n >= 0)) return Buffer.alloc(0);
-  const handle = await fs.promises.open(`${journal}-${file}`).catch(nullIfMissing);
+  await using handle = await fs.promises.open(`${journal}-${file}`).catch(nullIfMissing);
   if (handle === null) return Buffer.alloc(0);
-  try {
-    const bytes = Buffer.allocUnsafeSlow(Math.max(0, Math.min(length, (await handle.stat()).size - at)));
-    return bytes.subarray(0, (await handle.read(bytes, 0, bytes.length, at)).bytesRead);
-  } finally {
-    await handle.close();
-  }
+  const bytes = Buffer.allocUnsafeSlow(Math.max(0, Math.min(length, (await handle.stat()).size - at)));
+  return bytes.subarray(0, (await handle.read(bytes, 0, bytes.length, at)).bytesRead);
 }
 
 /** Returns true if a long batch was fsynced according to its own row or a later one, or if such a row is damaged. */
@@ -112,22 +108,18 @@ async function wasSynced(handle: Handle, seq: number): Promise<boolean> {
 
 /** Resolves with the steps of all groups, in order. Rejects with `DATA_DAMAGED` if any may be missing. */
 export async function readOldGroupLogs(files: DataFiles, syncing: Syncing): Promise<LogStep[]> {
-  const handle = files.handle(OLD_GROUPS);
+  await using handle = files.handle(OLD_GROUPS);
   const damaged = (why: string) => new GrammeError('DATA_DAMAGED', why);
   if (!(await new WalRecovery(files, OLD_GROUPS).recoverIfSound(syncing)))
     throw damaged(`${path.basename(handle.file)}-wal is damaged`);
   await files.open(handle, OLD_GROUPS, STEPS, 'FULL', 'EXCLUSIVE');
-  try {
-    const sql = 'SELECT name AS "group", seq, crc, bytes FROM steps ORDER BY name, seq';
-    const rows = await confirmed(() => handle.all<StepRow>(sql));
-    for (const row of rows) if (!(await complete(handle, row))) throw damaged('a step fails its checksum');
-    const lastSteps = new Map(rows.map(({ group, seq }) => [group, seq]));
-    if (sumOf([...lastSteps.values()], (seq) => seq) < (await highWaterOf(handle)))
-      throw damaged('its latest steps are missing');
-    return rows;
-  } finally {
-    await handle.close();
-  }
+  const sql = 'SELECT name AS "group", seq, crc, bytes FROM steps ORDER BY name, seq';
+  const rows = await confirmed(() => handle.all<StepRow>(sql));
+  for (const row of rows) if (!(await complete(handle, row))) throw damaged('a step fails its checksum');
+  const lastSteps = new Map(rows.map(({ group, seq }) => [group, seq]));
+  if (sumOf([...lastSteps.values()], (seq) => seq) < (await highWaterOf(handle)))
+    throw damaged('its latest steps are missing');
+  return rows;
 }
 
 type StepRow = LogStep & { crc: number };

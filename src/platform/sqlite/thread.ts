@@ -100,8 +100,7 @@ async function serve(port: MessagePort): Promise<void> {
       db.close();
       return [];
     }
-    let statement = statements.get(sql);
-    if (statement === undefined) statements.set(sql, (statement = db.prepare(sql)));
+    const statement = statements.getOrInsertComputed(sql, () => db.prepare(sql));
     try {
       return statement.all(...(params as SQLInputValue[]));
     } finally {

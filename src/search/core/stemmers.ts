@@ -72,6 +72,5 @@ function load(language: string): Stemmer {
 /** Returns the stemmer of a language. For a language without one, the stemmer leaves all words as they are. */
 export function stemmerOf(language: string): Stemmer {
   if (!hasStemmer(language)) return NO_STEMMER;
-  if (!loaded.has(language)) loaded.set(language, load(language));
-  return loaded.get(language)!;
+  return loaded.getOrInsertComputed(language, () => load(language));
 }

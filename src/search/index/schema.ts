@@ -204,8 +204,7 @@ function parseFilter(text: string, schema: Schema): KeyFilter {
   const expression = parseExpression(text, {
     isOfIndex: true,
     slotOf(property) {
-      if (!slots.has(property)) slots.set(property, sources.push(sourceOf(schema, property)) - 1);
-      return slots.get(property)!;
+      return slots.getOrInsertComputed(property, () => sources.push(sourceOf(schema, property)) - 1);
     },
     parameter: () => {
       throw new ReplyError('ERR the FILTER of an index cannot have parameters');

@@ -78,8 +78,7 @@ export class TextIndex {
 
   /** Adds a doc to the totals, or subtracts it if `sign` is -1. */
   count({ slot, length }: Doc, sign: number): void {
-    let ofSlot = this.totalsBySlot.get(slot);
-    if (ofSlot === undefined) this.totalsBySlot.set(slot, (ofSlot = { docs: 0, length: 0 }));
+    const ofSlot = this.totalsBySlot.getOrInsertComputed(slot, () => ({ docs: 0, length: 0 }));
     for (const totals of [this.totals, ofSlot]) {
       totals.docs += sign;
       totals.length += sign * length;

@@ -211,8 +211,7 @@ export class QueryParser {
   /** Returns the fields in which a word is sought. All words of a scope share the result. */
   private textFieldsOf(scope: Scope): TextFields {
     const known = this.textFieldsByScope;
-    if (!known.has(scope)) known.set(scope, this.words.searchIn(this.fieldsOf(scope, 'TEXT')));
-    return known.get(scope)!;
+    return known.getOrInsertComputed(scope, () => this.words.searchIn(this.fieldsOf(scope, 'TEXT')));
   }
 
   /** Builds a condition for each field. A match in any of the fields is enough. */

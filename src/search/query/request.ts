@@ -53,7 +53,7 @@ function readReturned(args: Arguments, schema: Schema, allowance: Allowance): So
     const name = args.take('AS') ? args.next('AS') : identifier;
     const source = sourceOf(schema, identifier, name);
     allowance.take(bytesOfSource(source));
-    if (!sources.has(name)) sources.set(name, source);
+    sources.getOrInsert(name, source);
   }
   return [...sources.values()];
 }

@@ -264,8 +264,7 @@ export class Commit {
   }
 
   private watchAnnounced(quorumBatch: QuorumBatch, cancelAnnouncement: () => void): void {
-    const unsent = this.announced.get(quorumBatch) ?? new Set();
-    this.announced.set(quorumBatch, unsent.add(cancelAnnouncement));
+    const unsent = this.announced.getOrInsertComputed(quorumBatch, () => new Set()).add(cancelAnnouncement);
     this.current.effects = [...(this.current.effects ?? []), () => unsent.delete(cancelAnnouncement)];
   }
 

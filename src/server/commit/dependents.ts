@@ -37,9 +37,8 @@ export class Dependents {
     for (let c = op.changes; c !== null; c = c.next) this.changed.add(`${c.o.db}:${c.o.key}`);
     const connection = connectionOf(op.client, op.tag);
     if (connection === null) return;
-    const names = this.used.get(connection) ?? new Set();
+    const names = this.used.getOrInsertComputed(connection, () => new Set());
     for (const place of places) names.add(nameOf(place));
-    this.used.set(connection, names);
   }
 
   /** Returns true if `op` depends on one of the added commands. `op` must have run after all of them. */

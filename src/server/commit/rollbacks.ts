@@ -242,7 +242,7 @@ export class Rollbacks {
       const name = nameOf(place);
       if (undoBatch.keys.has(name)) continue;
       undoBatch.keys.set(name, { place, peer: null });
-      if (!this.undoBatches.has(name)) this.undoBatches.set(name, undoBatch);
+      this.undoBatches.getOrInsert(name, undoBatch);
       this.cluster.uncommitted.holdUntilUndone(place.slot, undoBatch.done);
     }
   }

@@ -76,7 +76,7 @@ export class Fencing {
     const taken = new Map<string, number[]>();
     const add = (memberId: string, id: number, reply: Buffer) => {
       pushAt(taken, memberId, id);
-      found.replies.set(id, [...(found.replies.get(id) ?? []), reply]);
+      found.replies.getOrInsertComputed(id, () => []).push(reply);
       if (found.takers.get(id) !== self) found.takers.set(id, memberId);
     };
     // Also send the fence to the coordinator itself, so that it does not start or rerun these commands.

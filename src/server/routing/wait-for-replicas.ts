@@ -235,8 +235,9 @@ export class WaitForReplicas {
     for (const [p, round] of rounds)
       for (const home of this.cluster.ring.homes(p)) {
         if ((has[Number(onDisk)].get(home) ?? 0) >= round || !this.isUp(home)) continue;
-        if (!inquiries.has(home)) inquiries.set(home, { partitions: [], asked: new Set(), vouched: new Map() });
-        inquiries.get(home)!.partitions.push(p);
+        inquiries
+          .getOrInsertComputed(home, () => ({ partitions: [], asked: new Set(), vouched: new Map() }))
+          .partitions.push(p);
       }
     return inquiries;
   }

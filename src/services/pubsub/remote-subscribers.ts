@@ -29,8 +29,7 @@ export class RemoteSubscribers {
   }
 
   set(peer: Peer, kind: Kind, name: string, subscribers: number): void {
-    if (!this.byPeer.has(peer)) this.byPeer.set(peer, [new Map(), new Map(), new Map()]);
-    const counts = this.byPeer.get(peer)![kind];
+    const counts = this.byPeer.getOrInsertComputed(peer, () => [new Map(), new Map(), new Map()])[kind];
     const before = counts.get(name) ?? 0;
     if (subscribers > 0) counts.set(name, subscribers);
     else counts.delete(name);

@@ -208,7 +208,7 @@ export class Functions {
     const leaves = this.check(list, gone);
     const trial = (this.trial ??= { by, before: new Map() });
     for (const name of leaves) {
-      if (!trial.before.has(name)) trial.before.set(name, this.libraries.get(name) ?? null);
+      trial.before.getOrInsertComputed(name, () => this.libraries.get(name) ?? null);
       this.register(name, null);
     }
     for (const library of list) this.register(library.name, library);

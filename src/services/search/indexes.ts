@@ -199,7 +199,7 @@ export class Indexes implements IndexerDeps, KeyWatcher {
 
   private addAlias(alias: string, id: string): void {
     this.aliases.set(alias, id);
-    this.aliasesByIndex.set(id, (this.aliasesByIndex.get(id) ?? new Set<string>()).add(alias));
+    this.aliasesByIndex.getOrInsertComputed(id, () => new Set<string>()).add(alias);
   }
 
   private deleteAlias(alias: string): void {

@@ -106,21 +106,17 @@ export class Searches {
       const question: Question = { ...asked, task: 'aggregate' };
       const job = this.answers.parse(question, indexer.schema, allowance) as Job & { task: 'aggregate' };
       const plan = job.search;
-      const arrived = new Allowance(this.answers.rowMemory);
-      try {
-        const counted = await this.withCounts(indexer, question, job);
-        const collected = await this.scatter.gather(indexer, counted, job, (answer) => {
-          arrived.take(bytesOf(answer.parts));
-          return answer;
-        });
-        const pace = new QueryPace(this.indexes, indexer, plan.timeoutMs);
-        const rows = await pace.run(finishRows(plan, collected, arrived, this.answers));
-        // A cursor must not keep the parsed query alive, which the plan's own columns refer to.
-        const { shown, wholeKeySlot } = plan.columns;
-        return { plan, table: { ...rows, columns: { shown, wholeKeySlot }, argumentBytes: lengthOf(asked.args) } };
-      } finally {
-        arrived.release();
-      }
+      using arrived = new Allowance(this.answers.rowMemory);
+      const counted = await this.withCounts(indexer, question, job);
+      const collected = await this.scatter.gather(indexer, counted, job, (answer) => {
+        arrived.take(bytesOf(answer.parts));
+        return answer;
+      });
+      const pace = new QueryPace(this.indexes, indexer, plan.timeoutMs);
+      const rows = await pace.run(finishRows(plan, collected, arrived, this.answers));
+      // A cursor must not keep the parsed query alive, which the plan's own columns refer to.
+      const { shown, wholeKeySlot } = plan.columns;
+      return { plan, table: { ...rows, columns: { shown, wholeKeySlot }, argumentBytes: lengthOf(asked.args) } };
     });
   }
 

@@ -32,8 +32,8 @@ export class Shares {
       // A key group that another site owns has no log here, and uses its partition's route.
       const route = i < ring.partitions ? routes.of(i) : this.cluster.routeOf(list[i - ring.partitions].slot);
       if (route.isUnreachable) return null;
-      if (!shares.has(route.coordinator)) shares.set(route.coordinator, emptyBitmap(bits));
-      setBit(shares.get(route.coordinator)!, i);
+      const share = shares.getOrInsertComputed(route.coordinator, () => emptyBitmap(bits));
+      setBit(share, i);
     }
     return shares;
   }

@@ -220,8 +220,7 @@ export class Stats {
   /** An event (`command`, `fast-command`, `journal-fsync`, `checkpointer` ...) took this long. */
   latency(event: string, ms: number): void {
     if (this.latencyThreshold === 0 || ms < this.latencyThreshold) return;
-    let e = this.events.get(event);
-    if (e === undefined) this.events.set(event, (e = { name: event, max: 0, samples: [] }));
+    const e = this.events.getOrInsertComputed(event, () => ({ name: event, max: 0, samples: [] }));
     const took = Math.floor(ms);
     const time = Math.floor(this.clock.now() / 1000);
     if (took > e.max) e.max = took;

@@ -135,9 +135,7 @@ export function op(fields: Partial<Op> & Pick<Op, 'id' | 'name'>): Op {
 export function byKey(history: readonly Op[]): Map<string, Op[]> {
   const keys = new Map<string, Op[]>();
   for (const o of history) {
-    const list = keys.get(o.key);
-    if (list === undefined) keys.set(o.key, [o]);
-    else list.push(o);
+    keys.getOrInsertComputed(o.key, () => []).push(o);
   }
   return keys;
 }

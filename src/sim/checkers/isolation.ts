@@ -19,9 +19,7 @@ export function checkIsolation(history: readonly FamilyOp[], windows: readonly W
   const v = verdict('isolation when calm');
   const families = new Map<string, FamilyOp[]>();
   for (const o of history) {
-    const list = families.get(o.family);
-    if (list === undefined) families.set(o.family, [o]);
-    else list.push(o);
+    families.getOrInsertComputed(o.family, () => []).push(o);
   }
   for (const [family, all] of families)
     for (const { fromMs, toMs } of windows) {

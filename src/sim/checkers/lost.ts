@@ -128,9 +128,7 @@ export function checkTransfers(history: readonly FamilyOp[], final: FinalValues)
   const families = new Map<string, FamilyOp[]>();
   for (const o of history) {
     if (o.args[0] !== 'transfer' || o.result === 'error') continue;
-    const list = families.get(o.family);
-    if (list === undefined) families.set(o.family, [o]);
-    else list.push(o);
+    families.getOrInsertComputed(o.family, () => []).push(o);
   }
   for (const [family, ops] of families) {
     let sum = 0;

@@ -23,8 +23,7 @@ export function checkMessages(
   const last = new Map<string, Heard>();
   for (const h of heard) {
     const t = told[h.id];
-    const known = byNode.get(h.node) ?? new Map<number, Heard>();
-    byNode.set(h.node, known);
+    const known = byNode.getOrInsertComputed(h.node, () => new Map<number, Heard>());
     const before = last.get(`${h.node} ${t.client} ${t.connection}`);
     if (known.has(h.id)) v.problems.push(`twice: ${show(t, h)}, and at ${known.get(h.id)!.atMs.toFixed(1)}`);
     else if (before !== undefined && before.id > h.id)

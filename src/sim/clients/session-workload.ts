@@ -147,7 +147,7 @@ export class SessionWorkload {
       published(reply, key);
     } else if (kind === 'shared') {
       const [reply] = await send(`INCR ${prefix}shared`);
-      this.shared.set(prefix, [...(this.shared.get(prefix) ?? []), reply]);
+      this.shared.getOrInsertComputed(prefix, () => []).push(reply);
     } else if (kind === 'reads') {
       const [before, reply, after] = await send(
         `${isVaried ? `EVAL_RO ${GET} 1` : 'GET'} ${key}`,

@@ -25,8 +25,8 @@ export function generate(entry: Entry, scope: Scope): string[] {
   const name = entry.name.split('|');
   const forms = FORMS[entry.name];
   if (forms !== undefined) return [...name, ...random.pick(forms)(scope)];
-  if (!parsed.has(entry)) parsed.set(entry, parseSyntax(entry.spec.syntax, entry.spec.keys?.length ?? 0));
-  let words = [...name, ...new Sentence(entry, scope).all(parsed.get(entry)!)];
+  const syntax = parsed.getOrInsertComputed(entry, () => parseSyntax(entry.spec.syntax, entry.spec.keys?.length ?? 0));
+  let words = [...name, ...new Sentence(entry, scope).all(syntax)];
   // Like `$`, the id `+` fixes a starting point before the wait. Such a command does not happen at one moment.
   if (entry.name === 'xread' && words.includes('BLOCK')) words = words.map((word) => (word === '+' ? '0' : word));
   if (words.length === name.length || random.next() >= JUNK_SHARE) return words;
