@@ -1,5 +1,5 @@
 /**
- * Builds `dist`: a few large files instead of four hundred small ones, which halves the time that a start takes.
+ * Builds `dist`: a few large files instead of over a thousand small ones, which halves the time that a start takes.
  *
  * Modules that are shared go to `dist/parts`. So a module that looks for a file beside it names its folder too
  * (`../console/page/`), which is right from there as well. Constants must stay constants: with variables in their place

@@ -17,7 +17,7 @@ const SHORT_TEXT_BYTES = 20;
 const MAX_CACHED_BYTES = 4 * 1024 * 1024;
 
 /**
- * The property under which a work buffer keeps a `DataView` of itself. It is a symbol because Node.js 20 repeats the
+ * The property under which a work buffer keeps a `DataView` of itself. It is a symbol because V8 may repeat the
  * lookup of a named property that a typed array inherits or lacks at each use. For the same reason this file has
  * functions in place of some of Buffer's methods.
  */

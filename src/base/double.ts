@@ -66,7 +66,7 @@ export function formatDigits(n: number, count: number): string {
   // At an exact tie JavaScript rounds up, and C rounds to the even digit.
   if (digits.charCodeAt(count - 1) % 2 === 1 && Number.isInteger(n / HALFWAY_STEP)) {
     const exact = Math.abs(n).toExponential(100);
-    // A single 9 has been rounded up to 10, which is even.
+    // If the first digit has fallen, JavaScript has rounded 9.5 up to 10, and C does that too.
     if (/^50*e/.test(exact.slice(count + 1)) && exact[0] <= text[0]) digits = exact[0] + exact.slice(2, count + 1);
   }
   digits = digits.replace(/0+$/, '');

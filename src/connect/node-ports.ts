@@ -34,7 +34,8 @@ export class NodeSocket implements Socket {
     let failure: Error | null = null;
     let hasOpened = false;
     const timedOut = () => Object.assign(new Error('connect ETIMEDOUT'), { code: 'ETIMEDOUT', syscall: 'connect' });
-    // After a stall of this process, a connection that has been made meanwhile is noticed first.
+    // After a stall of this process, the timer fires before Node.js reports a connection that has succeeded meanwhile.
+    // So the timeout waits for one more turn of the event loop.
     const giveUp = () => setImmediate(() => timer !== undefined && socket.destroy(timedOut()));
     let timer = options.connectTimeout ? setTimeout(giveUp, options.connectTimeout).unref() : undefined;
     const stopTimer = () => {

@@ -1,8 +1,10 @@
 /**
- * The commands that this node has *fenced*: it runs none of them, and refuses their writes as a replica. Whoever has set a
- * fence can therefore send a command again if no node has a record of it. `reply-cache.ts` says how commands are named.
+ * The commands that this node has *fenced*: it runs none of them, and refuses their writes as a replica. Whoever has
+ * set a fence can therefore send a command again if no node has a record of it. `reply-cache.ts` says how commands are
+ * named.
  *
- * A node that forwards commands fences those that it has sent to one coordinator so far. A session is fenced as a whole.
+ * A node that forwards commands fences those that it has sent to one coordinator so far. A session is fenced as a
+ * whole.
  */
 
 /** The fences on the forwarded commands of a process are dropped when it has been idle for this many ms. */
@@ -69,7 +71,10 @@ export class Fences {
     upTo.set(by, Math.max(id, upTo.get(by) ?? 0));
   }
 
-  /** Fences a session. Returns false if there is no room, because its home may not know of a young fence yet. */
+  /**
+   * Fences a session. Returns false if the table is full of recent fences. Those can't be dropped, because the node
+   * that ran their sessions may still send writes.
+   */
   addSession(tag: number, serial: number): boolean {
     if (this.hasSession(tag, serial)) return true;
     const now = this.monotonic();

@@ -151,8 +151,10 @@ export function loseTransaction(transaction: Transaction, requests: readonly Req
 }
 
 /**
- * Answers the requests of a circuit that has closed, as far as a later one has an answer, because replies can't be
- * skipped. The others have changed nothing, so a client may send them again, unless `resends` is false.
+ * Answers the requests of a circuit that has closed. Replies must keep their order, so each request gets an error up to
+ * the last one that needs a reply. The requests behind that one have changed nothing, and stay unanswered, so that the
+ * client sends them again.
+ * @param resends false if the client would not send them again, in which case all requests are answered
  */
 export function answerAtClose(requests: readonly Request[], resends: boolean): void {
   const last = resends

@@ -32,9 +32,9 @@ export function setInliningBudget(isMember: boolean): void {
   v8.setFlagsFromString(`--max-inlined-bytecode-size-cumulative=${inliningBudget(isMember, coreLimit())}`);
 }
 
-/** Linux: the threads of this process, oldest first. Node starts V8's workers as the third to the sixth. */
+/** Linux: the threads of this process, and the name that Node.js gives V8's workers. */
 const THREADS = '/proc/self/task';
-const V8_WORKERS = [2, 6];
+const V8_WORKER = 'node-V8Worker';
 /** How much the niceness of V8's workers is raised. With more, garbage collection would stall on a busy machine. */
 const V8_NICENESS = 10;
 
@@ -44,17 +44,13 @@ const V8_NICENESS = 10;
  * because it would have to wait for these threads.
  */
 export function putCompilerBehind(): void {
-  if (/v8.pool.size/.test(`${process.execArgv} ${process.env['NODE_OPTIONS']}`)) return;
   try {
-    const threads: number[] = [];
-    const directory = fs.opendirSync(THREADS);
-    for (let entry = directory.readSync(); entry !== null; entry = directory.readSync())
-      threads.push(Number(entry.name));
-    directory.closeSync();
-    // If the first thread is not this process, `/proc` shows the IDs of another PID namespace.
-    if (threads[0] !== process.pid) return;
+    // Otherwise `/proc` shows the IDs of another PID namespace.
+    if (fs.readlinkSync('/proc/self') !== String(process.pid)) return;
     const niceness = Math.min(os.constants.priority.PRIORITY_LOW, os.getPriority() + V8_NICENESS);
-    for (const thread of threads.slice(...V8_WORKERS)) os.setPriority(thread, niceness);
+    for (const thread of fs.readdirSync(THREADS))
+      if (fs.readFileSync(`${THREADS}/${thread}/comm`, 'utf8').trim() === V8_WORKER)
+        os.setPriority(Number(thread), niceness);
     v8.setFlagsFromString('--no-parallel-scavenge');
   } catch {
     // Other systems than Linux don't offer priorities for single threads.

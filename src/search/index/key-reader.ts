@@ -93,8 +93,9 @@ export class KeyReader {
   }
 
   /**
-   * Takes what is needed of a key. Returns undefined if something must be loaded first, and notes that in `place`. A
-   * large key of another type stays on disk, and a collection that is too large for memory is read by leaves.
+   * Returns what `look` reads from the key, or null if no such key of that type exists. Returns undefined if a part of
+   * the key must be loaded first, and notes that part in `place`. A large key of another type is never loaded, and a
+   * collection that is too large for memory is loaded a few leaves at a time.
    */
   private lookAt<T>(place: KeyPlace, { keyType, look }: Reading<T>): T | null | undefined {
     const { keys } = this.store;

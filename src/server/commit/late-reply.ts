@@ -1,9 +1,9 @@
 /**
  * Holds back the deferred reply of a transaction that has written, so that a rollback can still replace the reply.
  *
- * A reply is deferred if one of the transaction's commands completes asynchronously (`CommandContext.defer`). Such a
- * reply has no bytes in the tick's output that could be patched. So it is a promise, which resolves when the write is
- * committed (`confirm`) or when another reply takes its place (`replace`).
+ * A reply is deferred if one of the transaction's commands completes asynchronously (`CommandContext.defer`). A
+ * rollback normally overwrites a reply in the tick's output, but a deferred reply is not there yet. So it is a promise,
+ * which resolves when the write is committed (`confirm`) or when another reply takes its place (`replace`).
  */
 import { errorFromText } from '../../base/error-codes.ts';
 import type { ReplyPlaceholder } from '../../connection/client.ts';

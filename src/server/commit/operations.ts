@@ -109,7 +109,7 @@ export interface Operation {
   subscribed: Progress | null;
   /** The partition of the command's only key. Negative if the command has several keys. */
   partition: number;
-  /** The value of `RemoteEvents.remoteChangeCount` when the command ran, to detect later changes by other nodes. */
+  /** The value of `RemoteChanges.count` when the command ran, to detect later changes by other nodes. */
   remoteChangesSeen: number;
   /** The number of earlier runs of the command that were retracted. */
   reruns: number;

@@ -75,7 +75,7 @@ export class Invalidation {
   /** The epochs of the routes and of the ring at the last check. */
   private epoch = 0;
   private ringEpoch = 0;
-  /** The last seen value of `RemoteEvents.remoteChangeCount`. If it has grown, a change came from another node. */
+  /** The last seen value of `RemoteChanges.count`. If it has grown, a change came from another node. */
   private seenRemoteChanges = 0;
   private readonly cluster: ClusterView | null;
   private readonly deps: InvalidationDeps;

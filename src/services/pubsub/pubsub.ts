@@ -287,7 +287,7 @@ export class Channels {
 
   /**
    * Gives a subscriber the kept messages beyond its position at an earlier node.
-   * @param reply is called before the first of them, with false if the subscriber may have missed others
+   * @param reply is called before the first of them, and says whether the subscriber may have missed others
    */
   resume(client: Client, position: string, reply: (coverage: Coverage) => void): void {
     const { messages, coverage } = this.resumption.beyond(position);

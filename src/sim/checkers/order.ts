@@ -202,7 +202,8 @@ export function linearizeBy<T extends Timed>(
 }
 
 /**
- * Returns a short key for the memo. Operations complete nearly in order, so the completed prefix is not spelled out.
+ * Returns a short name for a step of the search, by which a step that was already tried is recognized. The operations
+ * that are done from the first on are only counted, and the few later ones are listed.
  */
 function nameOf(done: Uint8Array, state: State): string {
   let low = 0;

@@ -338,7 +338,7 @@ export class SimNetwork {
     this.travel(this.link(from, to), there, { deliver: arrive, lost: timeOut });
   }
 
-  /** @internal one message of a session */
+  /** @internal Carries one write of a connection to its other end, with the delay and the faults of their link. */
   carry(end: End, bytes: Buffer): void {
     const { link } = end;
     const faults = link.faults ?? this.usualFaults(link.from, link.to);
