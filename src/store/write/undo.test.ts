@@ -184,6 +184,20 @@ const LEFT_BY_DELETION: Step[] = [
   { write: { op: 'incr', by: 0 }, undoneIn: null, isNoted: false },
 ];
 
+/** A regression case: that expiry time came back when the key's creation was undone while a deletion hid the key. */
+const HIDDEN_BY_DELETION: Step[] = [
+  { write: { op: 'incr', by: 0 }, undoneIn: null, isNoted: false },
+  { write: { op: 'expire', deadline: FAR }, undoneIn: null, isNoted: false },
+  { write: { op: 'del' }, undoneIn: null, isNoted: false },
+  { write: { op: 'incr', by: 0 }, undoneIn: 6, isNoted: false },
+  { write: { op: 'incr', by: 0 }, undoneIn: null, isNoted: false },
+  { write: { op: 'append', text: '0' }, undoneIn: null, isNoted: false },
+  { write: { op: 'set', value: '0', deadline: 0 }, undoneIn: 1, isNoted: false },
+  { write: { op: 'set', value: '0', deadline: 0 }, undoneIn: 1, isNoted: false },
+  { write: { op: 'del' }, undoneIn: 1, isNoted: false },
+  { write: { op: 'set', value: '0', deadline: 0 }, undoneIn: 1, isNoted: false },
+];
+
 scaledTest('what is undone, in whatever order, might as well never have been', async () => {
   await fc.assert(
     fc.property(fc.array(step, { minLength: 1, maxLength: 12 }), fc.boolean(), async (script, sole) => {
@@ -217,6 +231,7 @@ scaledTest('what is undone, in whatever order, might as well never have been', a
       examples: [
         [RENAMED_TWICE, false],
         [DELETED_TWICE, true],
+        [HIDDEN_BY_DELETION, false],
         [LEFT_BY_DELETION, false],
         [LEFT_BY_DELETION.with(2, { write: { op: 'sibling', value: '0' }, undoneIn: 2, isNoted: false }), false],
       ],

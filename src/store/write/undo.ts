@@ -54,8 +54,15 @@ function isLeftByRemoval({ field, data, aux }: Entry): boolean {
 }
 
 /** Returns true for the "no expiry time" entry that `EventWriter.prepareAddition` writes when it creates a key. */
-function isMarkOfNewKey(e: Entry): boolean {
+function isCreationEntry(e: Entry): boolean {
   return isLeftByRemoval(e) && e.num === 0;
+}
+
+/** Returns true if a write after this one has removed the key's contents, and may still be undone. */
+function mayComeBack(change: UndoRecord): boolean {
+  for (let c = change.later; c !== null; c = c.later)
+    if (!c.undone && c.displaced.some(({ field }) => typeOfField(field) !== NONE)) return true;
+  return false;
 }
 
 /**
@@ -156,7 +163,7 @@ export class Undo {
     const db = keys.databases[change.o.db];
     const o = keys.ensureObject(db, change.o.key, change.o.slot);
     change.undone = true;
-    if (change.isPreparation && o.type !== NONE) return true;
+    if (change.isPreparation && (o.type !== NONE || mayComeBack(change))) return true;
     if (change.run !== 0) return this.undoIncrement(db, o, change);
     const subtracted = new Set<string>();
     for (const x of change.increments) if (undoItemIncrement(keys, db, o, change, x)) subtracted.add(x.field);
@@ -176,7 +183,7 @@ export class Undo {
       if (e.field === REGISTER || e.field.charAt(0) === INCREMENT) return false;
       const since = change.restoredUpTo?.get(e.field) ?? change.to;
       for (let x = s.get(e.field); x !== null; x = x.next)
-        if (x.actor === me && x.hlc > since && !change.hasAdded(x, me) && !isMarkOfNewKey(x)) return true;
+        if (x.actor === me && x.hlc > since && !change.hasAdded(x, me) && !isCreationEntry(x)) return true;
       return false;
     };
     const earlierMakerOf = makerLookupOf(change.earlier, me);
@@ -197,7 +204,7 @@ export class Undo {
     if (back.some((e) => e.field === DEADLINE && !isLeftByRemoval(e)))
       pushAll(
         removes,
-        s.siblings(DEADLINE).filter((e) => isMarkOfNewKey(e) && !change.hasAdded(e, me)),
+        s.siblings(DEADLINE).filter((e) => isCreationEntry(e) && !change.hasAdded(e, me)),
       );
     if (removes.length > 0 || back.length > 0) this.restore(db, o, removes, back);
     // Restored entries have new timestamps. An earlier write that is undone next must not take them for newer values.
