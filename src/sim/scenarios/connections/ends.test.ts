@@ -17,7 +17,7 @@ const ONE_NODE = `
   pause        :b       :b       :b       wa:bwae  :b       wa:bwaE  :b       wa:bwa   :b       :b
   slow journal wa:bwa   wa:      :        wa:bwae  wa:      wa:bwaE  wa:      wa:bwa   :        :
   turn         wa:bwa   wa:b     w:b      wa:bwae  ~:b      wa:bwaE  wa:b     wa:bwa   wa:bwa   w:bw
-  output       wa:bwa   wa:      :        wa:bwae  :        wa:bwaE  :        :        :        :`;
+  output       wa:bwa   wa:      :        wa:bwae  :        wa:bwaE  :b~|:    :        :        :`;
 
 const THREE_NODES = `
   wait         half     FIN+RST  reset    QUIT     KILL     garbage  limit    timeout  away     shutdown

@@ -32,14 +32,6 @@ async function within(s: Scene, ms: number, reply: Promise<Reply>): Promise<[Rep
   return [await reply, s.time.monotonic() - from < ms];
 }
 
-/** A key of which a machine is a home, or is not. */
-function keyWith(s: Scene, home: Machine | null, ...others: Machine[]): string {
-  for (let i = 0; ; i++) {
-    const homes = s.cluster.homes(`k${i}`);
-    if ((home === null || homes.includes(home)) && !others.some((m) => homes.includes(m))) return `k${i}`;
-  }
-}
-
 const SET_FIRST = "return redis.call('set', KEYS[1], 1)";
 const SET_UNNAMED = "redis.call('set', KEYS[1], 1) return redis.call('set', ARGV[1], 1)";
 
@@ -101,8 +93,9 @@ for (const nodes of [3, 5]) {
 
 longTest('the least over all keys counts, and only their homes matter', () =>
   play(5, async (s, connect) => {
-    const [at, dead] = s.cluster.machines;
-    const [whole, short] = [keyWith(s, null, dead, at), keyWith(s, dead)];
+    const whole = 'whole';
+    const [at, dead] = s.cluster.machines.filter((m) => !s.cluster.homes(whole).includes(m));
+    const short = Array.from({ length: 100 }, (_, i) => `k${i}`).find((key) => s.cluster.homes(key).includes(dead))!;
     const before = connect(at);
     assert.equal(await before(`SET ${short} 1`, `RPUSH {${short}}l 1`, 'WAIT 2 0'), 2);
     s.cluster.kill(dead);

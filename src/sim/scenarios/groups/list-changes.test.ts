@@ -67,6 +67,7 @@ for (const [verb, step, victim, how] of STEPS.flatMap((step, i) =>
         await expectKeys(s, 1);
         const changes = s.changesAt(machine);
         const { listPeers: send, peers } = machine.server!.routing!.cluster;
+        let hasDrained = false;
         const crashed = new Promise<void>((resolve) => {
           const { send: sendReport } = send;
           let isMoving = false;
@@ -75,6 +76,8 @@ for (const [verb, step, victim, how] of STEPS.flatMap((step, i) =>
             peers.flush();
             const { attempt } = args[0];
             isMoving ||= changes.move?.onlyMakesRoom === false;
+            // A node without open commands reports this step in the same turn as the one before.
+            hasDrained ||= isMoving && attempt?.step === 'drained';
             // The last node to arrive ends the move at once, and so never reports that step.
             if (isMoving && (attempt === null || hasReached(attempt.step, step))) resolve();
           };
@@ -90,13 +93,18 @@ for (const [verb, step, victim, how] of STEPS.flatMap((step, i) =>
         assertCountsUp(replies);
         // If the victim was the last to drain, all others may have voted. Then nobody is left to abandon the move.
         const othersHaveVoted = s.running.every((m) => s.changesAt(m).report.attempt?.step === 'voted');
+        // The victim may have begun a second move that nobody has heard of. The others begin it when the victim is
+        // back.
+        const isUnheard = s.running.every(
+          (m) => s.changesAt(m).report.attempt === null && !s.changesAt(m).report.outcome,
+        );
         await s.heal();
         await s.ended();
         const { outcome } = s.changesAt(witness).status;
         assert.equal(outcome?.goal, wanted);
         assert.equal(s.list, outcome.why === null ? wanted : before);
         if (STEPS.indexOf(step) > STEPS.indexOf('voted')) assert.equal(outcome.why, null);
-        if (step === 'drained' && othersHaveVoted) assert.equal(outcome.why, null);
+        if (isUnheard || (hasDrained && othersHaveVoted)) assert.equal(outcome.why, null);
         else if (STEPS.indexOf(step) < STEPS.indexOf('closed')) assert.match(outcome.why!, /is down/);
         await expectKeys(s, 2, 1);
       });

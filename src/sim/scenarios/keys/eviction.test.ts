@@ -85,8 +85,9 @@ for (const [cut, size] of cases<[boolean, number]>(
       assert.deepEqual([cluster.problems, wrong.slice(0, 5), wrong.length], [[], [], 0]);
       assert.ok(checked > 2000 * size, `${checked} checked`);
       const evicted = machines.map((m) => m.server!.keys.stats.evicted);
+      // A node that was cut off has got fewer writes, and may then get more removals from the others than it makes.
       assert.ok(
-        evicted.every((n) => n > 100 * size),
+        evicted.every((n, i) => n > (cut && i === 0 ? 0 : 100 * size)),
         `evicted: ${evicted}`,
       );
       assert.ok(most < 1.5 * limit, `${most} bytes`);
