@@ -41,7 +41,12 @@ const tsc = (options: string) => execSync(`tsc ${options} --outDir ${MODULES} --
 const publicFiles = 'src/index.ts src/embed/api.ts src/client.ts';
 tsc(`${publicFiles} --ignoreConfig --module nodenext --noResolve --declaration --emitDeclarationOnly`);
 tsc('-p tsconfig.build.json --removeComments --declaration false');
-const threads = ['platform/sqlite/thread', 'platform/net/beacon-thread', 'platform/vectors/graph-thread'];
+const threads = [
+  'platform/sqlite/thread',
+  'platform/net/beacon-thread',
+  'platform/net/io-thread',
+  'platform/vectors/graph-thread',
+];
 const entries = ['startup/main', 'startup/private-files', 'index', 'cli/main', 'cli/parent-guard', ...threads];
 const bundle = await rollup({
   input: Object.fromEntries(

@@ -73,6 +73,13 @@ export const SECTIONS: Record<string, Row[]> = {
       'Number of connections that the operating system may queue before the server accepts them.',
     ],
     [
+      'io-threads',
+      '1',
+      'start',
+      integer(1n, 128n),
+      "Number of threads that read and write the clients' sockets and do their TLS, including the main thread. Without this directive, a server with four cores or more chooses up to six by its cores and its memory.",
+    ],
+    [
       'timeout',
       '0',
       'run',

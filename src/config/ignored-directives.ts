@@ -165,14 +165,7 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
     ['replica-lazy-flush', 'no', 'run', yesNo, 'Accepted.', { aliases: ['slave-lazy-flush'] }],
     ['masterauth', '', 'run', text, 'Accepted; nodes authenticate each other with cluster-secret.'],
     ['masteruser', '', 'run', text, 'Accepted; see masterauth.'],
-    [
-      'io-threads',
-      '1',
-      'start',
-      integer(1n, 128n),
-      'Accepted; commands run on one thread and the disk is served by others.',
-    ],
-    ['io-threads-do-reads', 'no', 'start', yesNo, 'Accepted; see io-threads.'],
+    ['io-threads-do-reads', 'no', 'start', yesNo, 'Accepted; I/O threads always read too.'],
     ['disable-thp', 'yes', 'start', yesNo, 'Accepted.'],
     ['jemalloc-bg-thread', 'yes', 'run', yesNo, 'Accepted; the garbage collector manages memory.'],
     [

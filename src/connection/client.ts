@@ -474,7 +474,7 @@ export class Client {
   get bytes(): number {
     const commands = (this.transaction?.bytes ?? 0) + (this.suspension.argv?.buf.length ?? 0);
     const output = this.unsentBytes + (this.isSlowReader ? this.output.queuedBytes : 0);
-    return this.input.bytes + output + commands + this.stateBytes;
+    return this.input.bytes + (this.connection.heldBytes ?? 0) + output + commands + this.stateBytes;
   }
 
   /** The bytes of output that count against `client-output-buffer-limit`. */

@@ -6,7 +6,8 @@
 import type { Config } from '../config/config.ts';
 import { LuaVM } from '../lua/vm.ts';
 import { ThreadBeacon } from '../platform/net/beacon.ts';
-import { PassingTime, systemHost, systemRandom } from '../platform/os/system.ts';
+import { hostWithThreads, IoThreads } from '../platform/net/io-threads.ts';
+import { PassingTime, systemRandom } from '../platform/os/system.ts';
 import { vectorLibraryLoader } from '../platform/vectors/library.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
@@ -37,6 +38,7 @@ export class HostedNode {
   /** Resolves when it listens. If that fails, nothing of it is left. */
   async start(config: Config, engine: Engine, log: Log): Promise<void> {
     const { time, transport } = this;
+    transport.useThreads(new IoThreads(config.num('io-threads'), log));
     this.beacon = new ThreadBeacon(log);
     const ports = {
       engine: engineFor(time, engine),
@@ -45,7 +47,7 @@ export class HostedNode {
       clock: time,
       timers: time,
       random: systemRandom,
-      host: systemHost,
+      host: hostWithThreads,
       log,
       scripts: new LuaVM(time),
       vectors: vectorLibraryLoader(log),

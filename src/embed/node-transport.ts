@@ -3,7 +3,9 @@
  * a process of its own.
  */
 
+import type { IoThreads } from '../platform/net/io-threads.ts';
 import { TcpTransport } from '../platform/net/tcp.ts';
+import { certificateFacts, clientTls } from '../platform/net/tls.ts';
 import type { PausableTime } from '../ports/pausable-time.ts';
 import {
   type Connection,
@@ -25,6 +27,7 @@ class NodeConnection implements Connection {
   readonly fd: number;
   readonly commonName?: string;
   readonly isTls?: boolean;
+  readonly ioThread?: number;
 
   constructor(inner: Connection) {
     this.inner = inner;
@@ -33,6 +36,11 @@ class NodeConnection implements Connection {
     this.fd = inner.fd;
     this.commonName = inner.commonName;
     this.isTls = inner.isTls;
+    this.ioThread = inner.ioThread;
+  }
+
+  get heldBytes(): number | undefined {
+    return this.inner.heldBytes;
   }
 
   write(buf: Buffer, start: number, end: number): boolean {
@@ -63,15 +71,20 @@ class NodeConnection implements Connection {
 export class NodeTransport implements Transport {
   /** The port to dial in place of this one; null for none. */
   detour: (port: number) => Promise<number> | null = () => null;
-  private readonly base = new TcpTransport();
-  readonly readTls = this.base.readTls.bind(this.base);
-  readonly readCertificate = this.base.readCertificate.bind(this.base);
+  private base = new TcpTransport();
+  readonly readTls = clientTls;
+  readonly readCertificate = certificateFacts;
   private readonly time: PausableTime;
   private readonly connections = new Set<NodeConnection>();
   private readonly listeners = new Set<Listener>();
 
   constructor(time: PausableTime) {
     this.time = time;
+  }
+
+  /** Call it before the node listens. */
+  useThreads(threads: IoThreads): void {
+    this.base = new TcpTransport(threads);
   }
 
   async listen(options: ListenOptions, accept: (connection: Connection) => void): Promise<Listener> {

@@ -13,6 +13,10 @@ export interface Connection {
   /** For an accepted TLS connection, the common name in the peer's verified certificate, as a latin1 string. */
   readonly commonName?: string;
   readonly isTls?: boolean;
+  /** The number of the I/O thread that owns the socket, if the main thread does not. */
+  readonly ioThread?: number;
+  /** The bytes that an I/O thread has read ahead, and that wait for `resume`. */
+  readonly heldBytes?: number;
   /**
    * Writes buf[start, end). Returns true if the bytes were sent or copied, so that the buffer may be reused. Returns
    * false if the connection still refers to the buffer, which must then stay unchanged.
@@ -79,6 +83,8 @@ export interface ListenOptions {
   /** Permission bits of a unix socket. */
   mode?: number;
   backlog?: number;
+  /** True if the connections are those of clients, whose sockets I/O threads may own. */
+  isForClients?: boolean;
   keepAliveSeconds?: number;
   /**
    * Returns how many more connections may be accepted. There is no limit if this function is absent. Connections that

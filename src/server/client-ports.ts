@@ -63,7 +63,7 @@ export class ClientPorts {
       const tls = hasTls ? tlsOptions(this.config) : undefined;
       for (const { host, isOptional } of bindsOf(this.config)) {
         try {
-          const options = { host, port, backlog, keepAliveSeconds, tls, ...limit };
+          const options = { host, port, backlog, keepAliveSeconds, tls, isForClients: true, ...limit };
           this.listeners.push(await (tls === undefined ? this.transport : this.tlsPorts).listen(options, accept));
         } catch (error) {
           if (!isOptional) throw error;

@@ -1,4 +1,5 @@
 /** Connects the real platform to the server, in a process of its own: arguments, log, signals and exit code. */
+
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { Metronome } from '../background/metronome.ts';
@@ -11,6 +12,7 @@ import { fileBytes } from '../config/file-text.ts';
 import { withImageVariables } from '../config/image-variables.ts';
 import { LuaVM } from '../lua/vm.ts';
 import { ThreadBeacon } from '../platform/net/beacon.ts';
+import { chosenThreads, hostWithThreads, IoThreads } from '../platform/net/io-threads.ts';
 import { TcpTransport } from '../platform/net/tcp.ts';
 import { putCompilerBehind, setInliningBudget } from '../platform/os/compiler.ts';
 import { filesOf } from '../platform/os/file-patterns.ts';
@@ -22,7 +24,7 @@ import { extendProcessTitle } from '../platform/os/process-title.ts';
 import { replaceFile } from '../platform/os/replace-file.ts';
 import type { Signals } from '../platform/os/signals.ts';
 import { ownStartCommand } from '../platform/os/start-command.ts';
-import { systemClock, systemHost, systemRandom, systemTimers } from '../platform/os/system.ts';
+import { coreLimit, systemClock, systemHost, systemRandom, systemTimers } from '../platform/os/system.ts';
 import { vectorLibraryLoader } from '../platform/vectors/library.ts';
 import { planMemory } from '../server/memory-plan.ts';
 import type { GrammeServer } from '../server/server.ts';
@@ -131,6 +133,12 @@ function configWithDirectory(settings: readonly Setting[], defaultDir: string | 
   return directory === null ? config : new Config([{ name: 'dir', values: [directory], where: 'dir' }, ...settings]);
 }
 
+/** Returns the number of threads that serve clients, with the main thread. */
+function threadsOf(config: Config): number {
+  if (config.isGiven('io-threads')) return config.num('io-threads');
+  return chosenThreads(coreLimit(), systemHost.totalMemoryBytes());
+}
+
 /** CONFIG REWRITE. */
 async function rewrite(file: string, change: (oldText: string) => string): Promise<void> {
   await replaceFile(file, change(fs.existsSync(file) ? readBytes(file) : ''), 'latin1');
@@ -184,12 +192,12 @@ async function untilStopped(
     const beacon = new ThreadBeacon(log);
     const ports = {
       engine,
-      transport: new TcpTransport(),
+      transport: new TcpTransport(new IoThreads(threadsOf(config), log)),
       beacon,
       clock: systemClock,
       timers: new Metronome(systemClock, systemTimers, beacon),
       random: systemRandom,
-      host: { ...systemHost, startCommand: ownStartCommand(process.argv.slice(2)) },
+      host: { ...hostWithThreads, startCommand: ownStartCommand(process.argv.slice(2)) },
       log,
       scripts: new LuaVM(systemClock),
       vectors: vectorLibraryLoader(log),

@@ -84,7 +84,7 @@ function serverSection(c: CommandContext): Fields {
     ['executable', host.executable],
     ['config_file', config.file],
     ...OWN.startCommand.fields(c),
-    ['io_threads_active', 0],
+    ['io_threads_active', Number(server.clients.values().some(({ connection }) => connection.ioThread))],
     ...OWN.zone.fields(c),
     ...listeners(server),
   ];

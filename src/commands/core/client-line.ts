@@ -50,7 +50,7 @@ export function describeClient(c: CommandContext, client: Client): string {
     ` obl=0 oll=${unsent > 0 ? 1 : 0} omem=${unsent} omem-shared=0 omem-unshared=${unsent} tot-mem=${CLIENT_BYTES + client.bytes + input - client.input.unreadBytes}` +
     ` events=${client.state.isHeld(HOLD.backlog) ? '' : 'r'}${unsent > 0 ? 'w' : ''} cmd=${client.lastCommand || 'NULL'}` +
     ` user=${client.user?.name ?? '(superuser)'} redir=${client.tracking?.redirect ?? -1} resp=${client.resp} lib-name=${client.libName} lib-ver=${client.libVersion}` +
-    ` io-thread=0 tot-net-in=${client.netIn} tot-net-out=${client.netOut} tot-cmds=${client.calls}` +
+    ` io-thread=${connection.ioThread ?? 0} tot-net-in=${client.netIn} tot-net-out=${client.netOut} tot-cmds=${client.calls}` +
     ` read-events=${client.reads} avg-pipeline-len-sum=${client.commands} avg-pipeline-len-cnt=${client.reads}`
   );
 }

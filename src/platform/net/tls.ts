@@ -4,7 +4,7 @@
  * As in Redis, certificates are checked against the CA, but not against a host name.
  */
 
-import { constants, hash, X509Certificate } from 'node:crypto';
+import { constants, hash, randomBytes, X509Certificate } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import * as tls from 'node:tls';
@@ -120,8 +120,16 @@ function withConfigErrors<T>(make: () => T): T {
   }
 }
 
-/** Options for a listener. Throws `CONFIG` when the files can't be used. */
-export function serverTls(o: TlsOptions): tls.TlsOptions {
+/** The TLS settings of a listener with the contents of their files, in a form that can be sent to another thread. */
+export interface ServerTls {
+  readonly options: tls.TlsOptions;
+  readonly allowsPlain: boolean;
+}
+
+const TICKET_KEYS_BYTES = 48;
+
+/** Reads the settings of a listener. Throws `CONFIG` when the files can't be used. */
+export function serverTls(o: TlsOptions): ServerTls {
   const auth = o.authClients ?? 'yes';
   return withConfigErrors(() => {
     const all = settings(o);
@@ -130,13 +138,17 @@ export function serverTls(o: TlsOptions): tls.TlsOptions {
       throw new GrammeError('CONFIG', `certificates can't be checked without a CA: ${need}`);
     }
     tls.createSecureContext(all);
-    return {
+    const options = {
       ...all,
       requestCert: auth !== 'no',
-      // An optional certificate is checked in `tls-acceptor`.
+      // An optional certificate is checked in `entrance`.
       rejectUnauthorized: auth === 'yes',
       handshakeTimeout: TLS_HANDSHAKE_MS,
+      // A client may resume its session at any thread.
+      ticketKeys: randomBytes(TICKET_KEYS_BYTES),
+      sessionIdContext: 'gramme',
     };
+    return { options, allowsPlain: o.allowsPlain === true };
   });
 }
 

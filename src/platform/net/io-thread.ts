@@ -1,0 +1,171 @@
+/**
+ * The program of an I/O thread. It reads and writes its clients' sockets, and does their TLS, with the same code as the
+ * main thread. It knows nothing of commands, and all of the server's state stays on the main thread.
+ *
+ * While the main thread does not take its input, this thread reads no socket. It still carries out the main thread's
+ * orders then, because the main thread may be waiting for room for them.
+ */
+import { getHeapStatistics } from 'node:v8';
+import { receiveMessageOnPort, workerData } from 'node:worker_threads';
+import { copyBytes, u32At } from '../../base/bytes.ts';
+import { trimSpareBuffers } from '../../base/spare-buffers.ts';
+import type { ConnectionHandler } from '../../ports/transport.ts';
+import { Entrance } from './entrance.ts';
+import * as io from './io-protocol.ts';
+import { MAX_EVENT_BYTES, NO_BYTES, RingReader, RingWriter } from './io-ring.ts';
+import { type SocketConnection, whenSocketsAreTried } from './socket-connection.ts';
+
+/** The thread looks for orders at this interval in ms while it waits for the main thread. */
+const POLL_MS = 1;
+/** The thread reports its memory, and frees its spare buffers, at this interval in ms. */
+const UPKEEP_MS = 500;
+/** Shorter output is copied into Node's pool of small buffers. */
+const POOLED_BYTES = 4096;
+
+const data: io.IoThreadData = workerData;
+const events = new RingWriter(data.events);
+const entrances = new Map<number, Entrance>();
+const clients = new Map<number, ClientSocket>();
+const sharedBuffers: Buffer[] = [];
+/** Takes longer output. It is replaced whenever a socket keeps it. */
+let spare = Buffer.allocUnsafeSlow(MAX_EVENT_BYTES);
+let isFlushDue = false;
+
+function tell(kind: number, id: number, buf = NO_BYTES, start = 0, end = buf.length): void {
+  events.add(kind, id, buf, start, end);
+  if (!isFlushDue) setImmediate(flush);
+  isFlushDue = true;
+}
+
+const tellJson = (kind: number, id: number, value: unknown) => tell(kind, id, Buffer.from(JSON.stringify(value)));
+
+function flush(): void {
+  isFlushDue = false;
+  for (events.publish(); events.isFull; events.publish()) {
+    orders.readPublished();
+    events.awaitReader(POLL_MS);
+  }
+}
+
+/** This thread's end of a `ThreadConnection`. */
+class ClientSocket implements ConnectionHandler {
+  private readonly id: number;
+  private readonly connection: SocketConnection;
+  private written = 0;
+  private isWatched = false;
+  private isPaused = false;
+  /** The bytes read since the last `READ_FAR`, and the number of those events that have no answer yet. */
+  private readBytes = 0;
+  private unanswered = 0;
+
+  constructor(id: number, connection: SocketConnection) {
+    this.id = id;
+    this.connection = connection;
+    connection.handler = this;
+    connection.onProgress = () => this.countTaken();
+    this.countTaken();
+    const { remote, local, fd, commonName, isTls } = connection;
+    tellJson(io.OPENED, id, { remote, local, fd, commonName, isTls } satisfies io.ConnectionFacts);
+  }
+
+  private get isFarAhead(): boolean {
+    return this.unanswered >= 2;
+  }
+
+  onData(buf: Buffer, start: number, end: number): void {
+    for (let at = start; at < end; at += MAX_EVENT_BYTES)
+      tell(io.DATA, this.id, buf, at, Math.min(end, at + MAX_EVENT_BYTES));
+    this.readBytes += end - start;
+    if (this.readBytes >= io.READ_STEP_BYTES) {
+      this.readBytes = 0;
+      this.unanswered++;
+      tell(io.READ_FAR, this.id);
+      if (this.isFarAhead) this.connection.pause();
+      events.publish();
+    }
+    if (events.isFull && !orders.isReading) flush();
+  }
+
+  onEnd(): void {
+    tell(io.ENDED, this.id);
+  }
+
+  onDrain(): void {
+    if (this.isWatched) tell(io.DRAINED, this.id);
+    this.isWatched = false;
+  }
+
+  onClose(): void {
+    // A late callback of the socket must not touch the counter of the next socket with this number.
+    this.connection.onProgress = null;
+    clients.delete(this.id);
+    tell(io.CLOSED, this.id);
+  }
+
+  obey(kind: number, buf: Buffer, start: number, end: number): void {
+    const { connection } = this;
+    if (kind === io.DATA) this.writeCopy(buf, start, end);
+    else if (kind === io.WRITE_SHARED) {
+      const bytes = sharedBuffers[u32At(buf, start)];
+      this.write(bytes, bytes.length);
+    } else if (kind === io.WATCH) {
+      this.isWatched = true;
+      if (connection.pending() === 0) this.onDrain();
+    } else if (kind === io.END) connection.end();
+    else if (kind === io.HALF_CLOSE) connection.halfClose();
+    else if (kind === io.DESTROY) connection.destroy();
+    else {
+      if (kind === io.READ_ON) this.unanswered--;
+      else this.isPaused = kind === io.PAUSE;
+      if (this.isPaused || this.isFarAhead) connection.pause();
+      else connection.resume();
+    }
+  }
+
+  /** Writes bytes of the ring, to which no socket may refer afterwards. */
+  private writeCopy(buf: Buffer, start: number, end: number): void {
+    const copy = end - start < POOLED_BYTES ? Buffer.allocUnsafe(end - start) : spare;
+    const isFree = this.write(copy, copyBytes(copy, 0, buf, start, end));
+    if (!isFree && copy === spare) spare = Buffer.allocUnsafeSlow(MAX_EVENT_BYTES);
+  }
+
+  private write(buf: Buffer, length: number): boolean {
+    const isFree = this.connection.write(buf, 0, length);
+    this.written = (this.written + length) | 0;
+    this.countTaken();
+    return isFree;
+  }
+
+  private countTaken(): void {
+    Atomics.store(data.taken, this.id, this.written - this.connection.pending());
+  }
+}
+
+function unpack(id: number, parcel: io.Parcel): void {
+  if (parcel.kind === 'shared') sharedBuffers.push(Buffer.from(parcel.bytes));
+  else if (parcel.kind === 'closed listener') entrances.delete(parcel.listener);
+  else if (parcel.kind === 'listener') {
+    const { listener, place, tls } = parcel;
+    const onTlsFailure = (host: string, why: string) => tellJson(io.TLS_FAILED, listener, [host, why]);
+    entrances.getOrInsertComputed(listener, () => new Entrance(place, onTlsFailure)).prepareTls(tls)();
+  } else
+    entrances.get(parcel.listener)!.admit(parcel.socket, (connection) => {
+      if (connection === null) tell(io.CLOSED, id);
+      else clients.set(id, new ClientSocket(id, connection));
+    });
+}
+
+function upkeep(): void {
+  trimSpareBuffers();
+  const { used_heap_size, external_memory } = getHeapStatistics();
+  Atomics.store(data.usedKib, 0, (used_heap_size + external_memory) / 1024);
+}
+
+await whenSocketsAreTried();
+const orders = new RingReader(data.orders, (kind, id, buf, start, end) => {
+  if (kind === io.PARCEL) unpack(id, receiveMessageOnPort(data.parcels)!.message);
+  else if (kind === io.FORGET_SHARED) sharedBuffers.length = 0;
+  else clients.get(id)?.obey(kind, buf, start, end);
+});
+upkeep();
+setInterval(upkeep, UPKEEP_MS);
