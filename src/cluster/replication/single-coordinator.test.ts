@@ -49,7 +49,7 @@ test('where all nodes must agree, a peer follows for as long as a node wants a l
   const state = { a: true, b: false, mustAgree: true };
   const { a, b, sent, pass } = pair(state);
   pass(10);
-  assert.deepEqual(sent, Array(10).fill(LEADS));
+  assert.deepEqual(sent, Array(10).fill(LEADS.kind));
   assert.deepEqual([a.changes, b.changes], [[true], [true]]);
   state.a = false;
   pass(5);

@@ -131,6 +131,8 @@ longTest(
       await s.play(async () => {
         const worker = await s.program(['PING'], { sessions });
         await s.ask(s.home, ['RPUSH', 'jobs', 'x'.repeat(MAX_RECORDED_BYTES)]);
+        // The pop would otherwise wait behind the item, and might reach no replica before the crash.
+        await s.time.sleep(1000);
         assert.deepEqual(await s.crashDuring(() => worker.send('BLPOP jobs 2')), [reply]);
       });
     }

@@ -42,6 +42,8 @@ const sum = (s: SiteScene, of: (server: NonNullable<SiteScene['machines'][0]['se
 
 story('commands answer at local speed, and each write crosses each link once', async (s) => {
   const [a, b] = s.sites;
+  // A rare slow fsync would look like a wait for another site.
+  for (const { disk } of s.machines) disk.times = { ...disk.times, sync: { min: 3, mean: 3 } };
   await s.time.sleep(2000);
   const exchanged = () => sum(s, (server) => server.sites!.links!.bus.stats.keys);
   const before = exchanged();
