@@ -14,8 +14,9 @@
  *   npm test -- --verbose        every test with its duration, and the files that cost the most processor time
  */
 import { randomInt } from 'node:crypto';
+import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { compile } from './test/compile.ts';
+import { buildIfOutdated } from './test/built.ts';
 import { expectedSkips, thisMachine } from './test/expected-skips.ts';
 import { belongsTo, type Effort, type TestFile, testFiles } from './test/files.ts';
 import { runFiles } from './test/lanes.ts';
@@ -62,7 +63,9 @@ async function main(): Promise<boolean> {
 
   const files = selectFiles(effort, words, flags);
   console.log(`Running ${files.length} test file${files.length === 1 ? '' : 's'} on Node.js ${process.versions.node}`);
-  await compile(files.some(({ isolation }) => isolation !== 'simulated'));
+  if (files.some(({ isolation }) => isolation !== 'simulated')) buildIfOutdated();
+  // Without the cache, every process would strip the types of the same sources again.
+  process.env['NODE_COMPILE_CACHE'] ??= resolve('node_modules/.cache/tests');
   const output = new Output(process.stdout, {
     effort,
     total: files.length,

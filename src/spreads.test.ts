@@ -93,8 +93,7 @@ test('the search finds each way to pass a list as arguments', () => {
 });
 
 test('only short lists are spread into arguments', () => {
-  // The tests run from a compiled copy, so the sources are found from the working directory.
-  const root = path.resolve('src');
+  const root = import.meta.dirname;
   const found = fs
     .globSync('**/*.{ts,cts,js}', { cwd: root, exclude: ['sim/**', '**/*.{test,d}.ts'] })
     .flatMap((file) => {

@@ -26,12 +26,6 @@ async function run(env: NodeJS.ProcessEnv, program: string, ...args: string[]): 
   return (await running.catch((error) => assert.fail(`${error.message}\n${error.stdout}`))).stdout;
 }
 
-/** Returns the arguments with which Node.js runs a test file of this folder. The file is compiled if this one is. */
-function argsOf(name: string): string[] {
-  const file = path.join(import.meta.dirname, name);
-  return import.meta.filename.endsWith('.ts') ? [file] : [file.replace(/\.ts$/, '.js')];
-}
-
 for (const [which, wanted] of Object.entries({ oldest: OLDEST_IOREDIS, newest: IOREDIS_RANGE }))
   longTest(`the package works on the ${which} ioredis of its range`, async (t) => {
     const project = fs.realpathSync(temporaryDirectory(t));
@@ -54,7 +48,12 @@ for (const [which, wanted] of Object.entries({ oldest: OLDEST_IOREDIS, newest: I
     for (const [name, TEST_EFFORT] of Object.entries(FILES))
       await t.test(`${name} on ioredis ${version}`, async () => {
         assert.match(
-          await run({ ...env, TEST_EFFORT }, process.execPath, '--test-reporter=tap', ...argsOf(name)),
+          await run(
+            { ...env, TEST_EFFORT },
+            process.execPath,
+            '--test-reporter=tap',
+            path.join(import.meta.dirname, name),
+          ),
           /^# pass [1-9]/m,
         );
       });

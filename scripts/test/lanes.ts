@@ -4,8 +4,7 @@
  * Exclusive files come first, while nothing else runs. Then two lanes run the other files in real time, and two lanes of
  * a lower priority give the spare processor time to the files in simulated time.
  */
-import { pathToFileURL } from 'node:url';
-import { compiled } from './compile.ts';
+import { resolve } from 'node:path';
 import { type Effort, hasProperties, type Isolation, type TestFile } from './files.ts';
 import { END_OF_FILE } from './reports.ts';
 import { hasFailed, type Result, TestProcess } from './test-process.ts';
@@ -51,7 +50,7 @@ export interface RunListener {
   onResult(file: string, result: Result): void;
 }
 
-const moduleOf = (name: string) => pathToFileURL(compiled(`scripts/test/${name}.ts`)).href;
+const moduleOf = (name: string) => import.meta.resolve(`./${name}.ts`);
 const patternOf = (text: string) => `--test-name-pattern=${text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&')}`;
 
 class Lanes {
@@ -69,12 +68,11 @@ class Lanes {
   private argsOf(file: string, preloads: readonly string[]): string[] {
     const { effort, name } = this.options;
     return [
-      '--enable-source-maps',
       ...(effort === 'usual' ? BRIEF_FLAGS : []),
       ...(name === undefined ? [] : [name, END_OF_FILE].map(patternOf)),
       ...preloads.map((preload) => `--import=${moduleOf(preload)}`),
       `--test-reporter=${moduleOf('reporter')}`,
-      compiled(file),
+      resolve(file),
     ];
   }
 
@@ -111,7 +109,7 @@ class Lanes {
       let result: Result;
       do {
         file = queue.shift()!;
-        result = await this.report(file, () => shared.run(compiled(file.path)));
+        result = await this.report(file, () => shared.run(resolve(file.path)));
       } while (queue.length > 0 && !hasFailed(result));
       const { failure, output } = await shared.end();
       if (failure === null || hasFailed(result)) continue;

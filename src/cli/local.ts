@@ -90,15 +90,12 @@ function start(place: Place, directives: string[], directory: string): LocalNode
   const log = fs.openSync(file, 'a', PRIVATE_FILE_MODE);
   const logFrom = fs.fstatSync(log).size;
   const data = path.join(directory, `node-${name}`);
-  // The servers run without a TypeScript loader, so they can load the guard only when it is compiled.
-  const guard = import.meta.url.endsWith('.js')
-    ? ['--import', new URL('../cli/parent-guard.js', import.meta.url).href]
-    : [];
+  const guard = new URL(`../cli/parent-guard${path.extname(import.meta.filename)}`, import.meta.url);
   const args = [
     '--max-semi-space-size=32',
     // Parallel scavenging needs spare cores, and these nodes share the cores of one machine.
     '--no-parallel-scavenge',
-    ...guard,
+    `--import=${guard.href}`,
     SERVER,
     '--port',
     String(place.port),

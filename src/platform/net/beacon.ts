@@ -17,7 +17,7 @@ import {
 import type { Log } from '../../ports/log.ts';
 import { BEACON_THREAD, type BeaconOrder, beaconClock } from './beacon-thread.ts';
 
-/** `.js` when compiled, `.ts` when a loader runs the sources. */
+/** `.js` when compiled, `.ts` when Node.js runs the sources. */
 const EXTENSION = path.extname(import.meta.filename);
 /** The thread ends when no node has used it for this long, in ms. Tests start one cluster after another. */
 const IDLE_THREAD_MS = 10_000;
@@ -33,8 +33,7 @@ function startThread(): Worker {
   const worker = new Worker(new URL(`../net/beacon-thread${EXTENSION}`, import.meta.url), {
     name: 'beacon',
     workerData: BEACON_THREAD,
-    // Compiled code needs none of the process's loaders, and these are slow to start.
-    execArgv: EXTENSION === '.js' ? [] : undefined,
+    execArgv: [],
     resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MB },
   });
   worker.unref();

@@ -25,7 +25,6 @@ class Thread {
   }
 
   private constructor(name: string) {
-    // The thread inherits none of the process's loaders, which are slow to start.
     const file = new URL(`../sqlite/thread${EXTENSION}`, import.meta.url);
     this.worker = new Worker(file, { name, execArgv: [], workerData: SQLITE_THREAD });
     this.worker.unref();

@@ -12,7 +12,7 @@ import { newExitGuard, prepareExit } from './exit-guard.ts';
 import type { GraphAnswer, GraphOrder } from './graph-thread.ts';
 import { METRIC_NAMES, neighboursOf, ONE_THREAD, requireUsearch, warningAbout } from './usearch.ts';
 
-/** `.js` when compiled, `.ts` when a loader runs the sources. */
+/** `.js` when compiled, `.ts` when Node.js runs the sources. */
 const EXTENSION = path.extname(import.meta.filename);
 const MB = 1024 * 1024;
 /** An estimate of what a thread takes without its graphs, in bytes. */
@@ -40,8 +40,7 @@ class GraphThread {
     this.worker = new Worker(new URL(`../vectors/graph-thread${EXTENSION}`, import.meta.url), {
       name: 'vector graphs',
       workerData: guard,
-      // Compiled code needs none of the process's loaders, and these are slow to start.
-      execArgv: EXTENSION === '.js' ? [] : undefined,
+      execArgv: [],
     });
     this.worker.on('message', (answer) => this.calls.shift()?.(answer));
     if (guards.add(guard).size === 1) process.on('exit', prepareAll);

@@ -6,8 +6,7 @@ import { promisify } from 'node:util';
 
 /** Returns the first number that the seed 1 gives in a process with this `TEST_SEED`. */
 async function firstNumber(testSeed: string | undefined): Promise<number> {
-  const isSource = import.meta.url.endsWith('.ts');
-  const module = new URL(isSource ? 'random.ts' : 'random.js', import.meta.url).href;
+  const module = import.meta.resolve('./random.ts');
   const code = `import('${module}').then(({ SeededRandom }) => console.log(String(new SeededRandom(1).next())))`;
   const args = ['-e', code];
   const { stdout } = await promisify(execFile)(process.execPath, args, {
