@@ -151,6 +151,13 @@ groups:
         annotations:
           summary: More than 1 % of the requests at {{ $labels.instance }} take over a quarter of a second
           description: gramme status names what they wait for.
+      - alert: GrammeBusy
+        expr: gramme_main_thread_busy_ratio > 0.8
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The main thread of {{ $labels.instance }} is busy for {{ $value | humanizePercentage }} of the time
+          description: The node is nearly full. docs/CLUSTER.md#when-a-node-is-full says what helps.
       - alert: GrammeStalls
         expr: rate(gramme_wait_duration_seconds_sum{cause="stall"}[5m]) > 0.1
         for: 10m

@@ -20,7 +20,6 @@ const BOUNDED: Record<string, string[]> = {
     'store/write/undo.ts event',
     'crdt/documents/texts.ts ordinalsOf(',
     'platform/net/tcp.ts whyNotConnected(',
-    'platform/os/compiler.ts V8_WORKERS',
     'rdb/streams.ts numbersIn(',
   ],
   'at most two names of keyspace events': [

@@ -326,6 +326,17 @@ const TROUBLES: readonly Trouble[] = [
     },
   },
   {
+    what: 'scripts keep the main thread running',
+    fires: ['GrammeBusy'],
+    async cause() {
+      const { node } = await single();
+      const calm = await lookUntil(node, 'gramme_main_thread_busy_ratio', (share) => share < 0.8);
+      const spin = async () =>
+        void (await node.call('EVAL', 'local from = os.clock() while os.clock() - from < 1 do end', 0));
+      return { calm, troubled: [await lookUntil(node, 'gramme_main_thread_busy_ratio', (share) => share > 0.8, spin)] };
+    },
+  },
+  {
     what: 'commands block a node',
     fires: ['GrammeSlow', 'GrammeStalls'],
     async cause() {

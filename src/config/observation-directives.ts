@@ -37,6 +37,13 @@ export const OBSERVATION_ROWS: Row[] = [
     'Maximum number of bytes of each argument that the slow log keeps.',
   ],
   [
+    'slow-request-ms',
+    '100',
+    'run',
+    integer(-1n, INT_MAX),
+    'A request that takes this many ms from its arrival to its reply is recorded in the log of DYNAMO SLOW. -1 records none.',
+  ],
+  [
     'cluster-slot-stats-enabled',
     'no',
     'run',

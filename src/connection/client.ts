@@ -16,6 +16,7 @@ import type { CommandStat } from './command-stat.ts';
 import { ConnectionState, type Presence } from './connection-state.ts';
 import type { KeyListing } from './key-listing.ts';
 import type { OutputGate } from './output-gate.ts';
+import type { RequestTrace } from './request-trace.ts';
 import type { Session, Stamp } from './stamp.ts';
 import type { Subscriptions } from './subscriptions.ts';
 import type { TrackingState } from './tracking-state.ts';
@@ -56,6 +57,7 @@ export class ReplyPlaceholder {
   /** The stamp of the command, if it belongs to a session. `isWithheld` is true while its error waits. */
   stamp: Stamp | null = null;
   isWithheld = false;
+  trace: RequestTrace | null = null;
 
   constructor(client: Client) {
     this.client = client;
@@ -179,6 +181,8 @@ export class ClientInput {
   waitedMs = 0;
   /** The wall-clock time at which input last arrived, in ms. */
   lastMs = 0;
+  /** When the latest input that had to wait arrived, or a blocking command before it ended, in monotonic ms. */
+  keptAt = 0;
 
   /** The memory that the buffer takes, in bytes. The end of a large buffer takes none until it is written to. */
   get bytes(): number {
@@ -198,6 +202,8 @@ export class ClientOutput {
   queuedBytes = 0;
   /** The final output that has left the queue, and the gates that hold it, in order. Null if there is no gate. */
   gated: (Buffer | OutputGate)[] | null = null;
+  /** The gate that was last put before this output, or null. */
+  lastGate: OutputGate | null = null;
   /** The messages that must follow the reply of a suspended transaction, because it has subscribed. */
   afterReply: Buffer[] | null = null;
   /** The bytes in `gated` and `afterReply`. */
@@ -231,6 +237,8 @@ export class ClientSuspension implements Waiter {
   hasWaited = false;
   /** The record of the client's current command, if that command has waited. Otherwise null. */
   command: WaitingCommand | null = null;
+  /** The trace of the command's request, unless the client has asked for the wait. */
+  trace: RequestTrace | null = null;
   /** A copy of the command's arguments. */
   argv: Argv | null = null;
   /** Long work that is done in time slices before the command runs again. */
@@ -461,6 +469,15 @@ export class Client {
   /** The connection of this node that waits for the client's current command, or null if there is none. */
   get requester(): Client | null {
     return this;
+  }
+
+  /** The address of the connection that has sent the current command, on whichever node. The slow logs show it. */
+  get callerAddress(): string {
+    return this.connection.remote;
+  }
+
+  get callerName(): string {
+    return this.name;
   }
 
   /** Says whether somebody still waits for the client's current command. */

@@ -6,8 +6,8 @@
 import type { Config } from '../config/config.ts';
 import { LuaVM } from '../lua/vm.ts';
 import { ThreadBeacon } from '../platform/net/beacon.ts';
-import { hostWithThreads, IoThreads } from '../platform/net/io-threads.ts';
-import { PassingTime, systemRandom } from '../platform/os/system.ts';
+import { IoThreads } from '../platform/net/io-threads.ts';
+import { PassingTime, systemHost, systemRandom } from '../platform/os/system.ts';
 import { vectorLibraryLoader } from '../platform/vectors/library.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
@@ -47,7 +47,7 @@ export class HostedNode {
       clock: time,
       timers: time,
       random: systemRandom,
-      host: hostWithThreads,
+      host: systemHost,
       log,
       scripts: new LuaVM(time),
       vectors: vectorLibraryLoader(log),

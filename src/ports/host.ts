@@ -14,8 +14,10 @@ export interface Host {
   totalMemoryBytes(): number;
   /** Returns the share of the machine's CPU time that was recently idle, or 1 if that is unknown. */
   idleShare(): number;
-  /** Returns the CPU time that the process has used, in seconds. */
-  cpu(): { user: number; system: number };
+  /** Returns the CPU time that the process or its main thread has used, in seconds. */
+  cpu(of: 'process' | 'main thread'): { user: number; system: number };
+  /** Returns for how many ms the main thread has run or has waited for a core. */
+  busyMs(): number;
   /** Returns the machine's IP addresses, except loopback and link-local ones. */
   addresses(): string[];
   readonly executable: string;

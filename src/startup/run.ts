@@ -12,7 +12,7 @@ import { fileBytes } from '../config/file-text.ts';
 import { withImageVariables } from '../config/image-variables.ts';
 import { LuaVM } from '../lua/vm.ts';
 import { ThreadBeacon } from '../platform/net/beacon.ts';
-import { chosenThreads, hostWithThreads, IoThreads } from '../platform/net/io-threads.ts';
+import { chosenThreads, IoThreads } from '../platform/net/io-threads.ts';
 import { TcpTransport } from '../platform/net/tcp.ts';
 import { putCompilerBehind, setInliningBudget } from '../platform/os/compiler.ts';
 import { filesOf } from '../platform/os/file-patterns.ts';
@@ -197,7 +197,7 @@ async function untilStopped(
       clock: systemClock,
       timers: new Metronome(systemClock, systemTimers, beacon),
       random: systemRandom,
-      host: { ...hostWithThreads, startCommand: ownStartCommand(process.argv.slice(2)) },
+      host: { ...systemHost, startCommand: ownStartCommand(process.argv.slice(2)) },
       log,
       scripts: new LuaVM(systemClock),
       vectors: vectorLibraryLoader(log),

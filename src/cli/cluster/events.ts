@@ -11,6 +11,7 @@ const OPINIONS = ['down', 'up', 'group', 'site'];
 
 /** Matches the characters that control a terminal or change the direction of text. */
 const UNSEEN = /[\p{C}\p{Zl}\p{Zp}]/gu;
+export const visible = (text: string) => text.replace(UNSEEN, '?');
 
 /** The recent events of one node. */
 export interface NodeEvents {
@@ -32,7 +33,7 @@ export async function askEvents(
   const version = `${info['run_id']} ${info['history_events']}`;
   if (known?.version === version) return known;
   const lines = Object.values(infoFields(String(await node.ask(timeoutMs, 'INFO', 'events'))));
-  return { version, list: lines.flatMap((line) => eventOf(line.replace(UNSEEN, '?')) ?? []) };
+  return { version, list: lines.flatMap((line) => eventOf(visible(line)) ?? []) };
 }
 
 /**

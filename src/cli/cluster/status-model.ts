@@ -54,6 +54,22 @@ export interface NodeStatus
   /** What the node's commands have waited for in the last minutes. */
   waits: Partial<Record<Cause, Lately>>;
   background: Background;
+  /** How full the node's main thread is, or null if the node does not report it. */
+  busyPercent: number | null;
+}
+
+/** An entry in a node's log of slow requests. */
+export interface ListedRequest {
+  node: string;
+  /** When the reply was ready, in ms since 1970. */
+  at: number;
+  ms: number;
+  command: string;
+  key: string;
+  client: string;
+  name: string;
+  /** What the request has mostly waited for. */
+  cause: string;
 }
 
 /** The node that has waited longest for something in the last minutes. */
@@ -127,6 +143,8 @@ export interface ClusterStatus extends Omit<RingFacts, 'size' | 'nodes' | 'lead'
   settings?: ChangedSetting[];
   /** The longest waits, the largest first. They do not affect `ok`. */
   waits: Wait[];
+  /** The slowest requests of the last minutes, which only `gramme status` fetches, for a user who may run `SLOWLOG`. */
+  slowRequests: ListedRequest[];
   /** The recent events of all nodes, oldest first. */
   events: ClusterEvent[];
   /** The address of the node that coordinates all keys. It is absent while each node coordinates its share. */

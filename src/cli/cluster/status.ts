@@ -31,8 +31,9 @@ import { securityFindingsOf } from './security.ts';
 import { askChangedSettings, settingFindingsOf, settingLines } from './settings.ts';
 import { lagWords, siteProblemsOf, siteWarningsOf } from './site-problems.ts';
 import { askSites, type SiteView, worstOf } from './sites.ts';
+import { hasSlowRequests, requestLine, requestsOf, slowest } from './slow-requests.ts';
 import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
-import { backgroundLines, backgroundOf, largestWaits, waitsOf } from './waits.ts';
+import { backgroundLines, backgroundOf, busyWarnings, largestWaits, waitsOf } from './waits.ts';
 
 /** How long a node has for each answer, in ms. */
 const ANSWER_MS = 3000;
@@ -48,6 +49,8 @@ export interface Answers {
   sites: SiteView | null;
   groups: GroupView;
   events: NodeEvents;
+  /** The reply to `DYNAMO SLOW`, or null. */
+  slow: Reply;
 }
 
 /** The state and the callback of a caller that polls the nodes repeatedly. */
@@ -63,14 +66,16 @@ export async function askNode(node: Pick<ToolConnection, 'ask'>, watcher?: Watch
   const info = infoFields(String(await node.ask(ANSWER_MS, 'INFO', 'everything')));
   const clockOffset = Number(info['server_time_usec']) / 1e6 - (asked + Date.now()) / 2000;
   watcher?.onInfo(info);
-  const [ring, hints, sites, groups, events] = await Promise.all([
+  const [ring, hints, sites, groups, events, slow] = await Promise.all([
     node.ask(ANSWER_MS, 'DYNAMO', 'RING'),
     node.ask(ANSWER_MS, 'DYNAMO', 'HINTS'),
     askSites(node, info, ANSWER_MS),
     askGroups(node, info, ANSWER_MS),
     askEvents(node, info, ANSWER_MS, watcher?.events?.get(info['node_id'])),
+    // The status needs no right to this log.
+    watcher === undefined && hasSlowRequests(info) ? node.ask(ANSWER_MS, 'DYNAMO', 'SLOW').catch(() => null) : null,
   ]);
-  return { clockOffset, info, ring: pairs(ring), hints: pairs(hints), sites, groups, events };
+  return { clockOffset, info, ring: pairs(ring), hints: pairs(hints), sites, groups, events, slow };
 }
 
 /** Returns the number of keys in all databases. */
@@ -124,6 +129,7 @@ function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | '')
     room: roomOf(info),
     waits: waitsOf(info),
     background: backgroundOf(info),
+    busyPercent: 'main_thread_busy_percent' in info ? Number(info['main_thread_busy_percent']) : null,
   };
 }
 
@@ -177,9 +183,10 @@ export async function statusOf(
     moving,
     hints: nodes.reduce((sum, n) => sum + Object.values(n.hints).reduce((a, b) => a + b, 0), 0),
     problems: [],
-    warnings: [...diskFindings(nodes, 'warning'), ...leftoverWarnings(nodes)],
+    warnings: [...diskFindings(nodes, 'warning'), ...leftoverWarnings(nodes), ...busyWarnings(nodes)],
     advice: [],
     waits: largestWaits(nodes),
+    slowRequests: slowest(nodes.flatMap((n) => requestsOf(answered.get(n.id)?.slow ?? null, n))),
     events: mergeEvents(new Map([...answered].map(([id, { events }]) => [id, events])), nodes),
   };
   const heard = members.filter((n) => n.up).map(({ id, address }) => ({ address, ...answered.get(id)! }));
@@ -268,6 +275,7 @@ export async function status(target: StatusOptions): Promise<boolean> {
     n.keys,
     n.memory === '' ? '-' : n.memory,
     n.room === null ? '-' : `${Math.floor(n.room.usedPercent)} %`,
+    n.busyPercent === null ? '-' : `${Math.round(n.busyPercent)} %`,
     n.opsPerSecond,
     Object.values(n.hints).reduce((a, b) => a + b, 0),
     n.fetching,
@@ -277,7 +285,7 @@ export async function status(target: StatusOptions): Promise<boolean> {
     table(
       [
         ...['node', 'address', 'state', 'zone', 'share', 'off', 'replicas', 'coordinates', 'keys', 'memory'],
-        ...['disk', 'ops/s', 'hints', 'fetching', 'sees'],
+        ...['disk', 'busy', 'ops/s', 'hints', 'fetching', 'sees'],
       ],
       rows,
     ),
@@ -316,6 +324,7 @@ export async function status(target: StatusOptions): Promise<boolean> {
     'waits',
     s.waits.flatMap(({ what, advice }, i) => (i === 0 ? [what, `  ${advice}`] : [what])),
   );
+  printLines('slow requests', s.slowRequests.map(requestLine));
   for (const { what, advice } of s.problems) printLines('problem', [what, ...advice.split('\n')]);
   for (const { what, advice } of s.warnings) printLines('warning', [what, advice]);
   for (const { what, advice, line } of s.advice) printLines('advice', [what, `${advice}:`, line]);

@@ -1,9 +1,10 @@
 /**
- * Helps to explain latency in `gramme status`: reports what commands have recently waited for, and how much time
- * background work takes.
+ * Helps to explain latency in `gramme status`: reports which nodes are busy, what commands have recently waited for,
+ * and how much time background work takes.
  */
+import { BUSY_PERCENT, BUSY_WINDOW_SECONDS } from '../../services/stats/busy-share.ts';
 import { CAUSES, type Cause, LATELY_MINUTES, type Lately } from '../../services/stats/delays.ts';
-import { count } from '../../status/health.ts';
+import { count, type Problem } from '../../status/health.ts';
 import type { Background, NodeStatus, Wait } from './status-model.ts';
 
 /** A wait or a kind of work is reported only if it has taken at least this many ms. */
@@ -60,6 +61,15 @@ export function largestWaits(nodes: readonly NodeStatus[]): Wait[] {
     return [{ cause, address: node.address, ms, what, advice }];
   });
   return worst.sort((a, b) => b.ms - a.ms);
+}
+
+export function busyWarnings(nodes: readonly NodeStatus[]): Problem[] {
+  return nodes
+    .filter(({ busyPercent }) => (busyPercent ?? 0) > BUSY_PERCENT)
+    .map(({ address, busyPercent }) => ({
+      what: `${address} is busy: its main thread has run or waited for a core for ${Math.round(busyPercent!)} % of the last ${BUSY_WINDOW_SECONDS} s`,
+      advice: 'gramme top finds the keys that take its time; docs/CLUSTER.md#when-a-node-is-full says what else helps',
+    }));
 }
 
 /** At most this many kinds of work are listed for a node. */

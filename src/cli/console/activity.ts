@@ -1,9 +1,11 @@
 /**
- * Collects the slow commands, clients and errors of all nodes into one list each, and fetches the top keys, for the
- * console.
+ * Collects the slow requests and commands, clients and errors of all nodes into one list each, and fetches the top
+ * keys, for the console.
  */
+
 import type { Reply } from '../client/connection.ts';
-import type { NodeStatus } from '../cluster/status-model.ts';
+import { hasSlowRequests, requestsOf, slowest } from '../cluster/slow-requests.ts';
+import type { ListedRequest, NodeStatus } from '../cluster/status-model.ts';
 import { gatherTop, type Top, type TopOptions } from '../top/gather.ts';
 import { ask, CLIENT_NAME, TYPED_NAME, textOf } from './nodes.ts';
 import type { Observer } from './observer.ts';
@@ -17,7 +19,7 @@ const ROWS = 500;
 const COMMAND_CHARS = 500;
 const TOP: TopOptions = { hotMs: 3000, sizesMs: 10_000, count: 20, separator: ':', depth: 1 };
 /** Matches the polling commands of `gramme status`, whose connection has no name. */
-const LOOKS = /^(INFO (everything|events)|DYNAMO (RING|HINTS|GROUPS|GROUPS BORROWED|GROUPS CHANGE))$/;
+const LOOKS = /^(INFO (everything|events)|DYNAMO (RING|HINTS|GROUPS|GROUPS BORROWED|GROUPS CHANGE|SLOW))$/;
 
 export interface SlowCommand {
   node: string;
@@ -51,6 +53,7 @@ export interface CountedError {
 
 export interface Activity {
   events: ReturnType<Observer['events']>;
+  requests: ListedRequest[];
   slow: SlowCommand[];
   clients: ListedClient[];
   /** The number of all clients, including those that are not listed. The connections of consoles are not counted. */
@@ -66,9 +69,13 @@ export async function activity(observer: Observer): Promise<Activity> {
   const { nodes, status } = observer;
   const up = status.nodes.filter((n) => n.up);
   const refused = new Map<string, string[]>();
-  const all = async <T>(command: string[], read: (reply: Reply, node: NodeStatus) => T[]): Promise<T[][]> => {
+  const all = async <T>(
+    command: string[],
+    read: (reply: Reply, node: NodeStatus) => T[],
+    asked = up,
+  ): Promise<T[][]> => {
     const lists = await Promise.all(
-      up.map(async (node) => {
+      asked.map(async (node) => {
         try {
           return read(await ask(await nodes.at(observer.addressOf(node), 'activity'), command), node);
         } catch (error) {
@@ -84,10 +91,14 @@ export async function activity(observer: Observer): Promise<Activity> {
     all(['SLOWLOG', 'GET', String(SLOW_COMMANDS)], (reply, node) => slowCommands(reply, node, nodes.sent)),
     all(['CLIENT', 'LIST'], (reply, node) => clientList(textOf(reply), node.address)),
   ]);
+  // Both logs need the same right, so a user without it is refused only once.
+  const logging = slowLogs.length === 0 ? [] : up.filter(({ id }) => hasSlowRequests(observer.info.get(id)));
+  const requests = (await all(['DYNAMO', 'SLOW'], requestsOf, logging)).flat();
   const [slow, clients] = [slowLogs.flat(), clientLists.flat()];
   return {
     nodes: { all: status.nodes.length, up: up.length, slow: slowLogs.length, clients: clientLists.length },
     events: observer.events().slice(0, ROWS),
+    requests: slowest(requests.filter(({ name }) => name !== CLIENT_NAME)),
     slow: slow.sort((a, b) => b.ms - a.ms).slice(0, ROWS),
     clients: clients.sort((a, b) => a.idle - b.idle || b.memory - a.memory).slice(0, ROWS),
     clientCount: clients.length,
@@ -99,7 +110,8 @@ export async function activity(observer: Observer): Promise<Activity> {
 function slowCommands(reply: Reply, { address: node, clockOffset }: NodeStatus, sent: SentCommands): SlowCommand[] {
   const isOwn = ([, at, micros, args, , name]: Reply[]) => {
     if (name === CLIENT_NAME || (!name && LOOKS.test((args as string[]).join(' ')))) return true;
-    // A forwarded command is logged without its client's name, and the console prepares the connection of a typed line.
+    // A command that a node of 0.11.0 has forwarded has no client's name, and the console prepares the connection of a
+    // typed line.
     const beganAt = (Number(at) - clockOffset) * 1000 - Number(micros) / 1000;
     return (!name || name === TYPED_NAME) && sent.has(args as string[], beganAt);
   };

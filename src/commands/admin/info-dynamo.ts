@@ -7,6 +7,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import { countMoving, type GroupStatus } from '../../cluster/group-status.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
+import { BUSY_WINDOW_SECONDS } from '../../services/stats/busy-share.ts';
 import type { Cause } from '../../services/stats/delays.ts';
 import type { Sites } from '../../sites/sites.ts';
 import { MAX_SIBLINGS } from '../../store/keyspace/key-stats.ts';
@@ -340,6 +341,10 @@ export const DYNAMO_FIGURES = [
       'Writes that the node replayed from the journal when it started.'),
   ]),
   table('Latency and background work', NODE, [
+    gauge('main_thread_busy_percent', (s) => (100 * s.busy.share).toFixed(1),
+      `The share of the last ${BUSY_WINDOW_SECONDS} s in which the main thread has run or has waited for a core. The field has it in percent.`,
+      { name: 'main_thread_busy_ratio', read: (s) => s.busy.share }),
+    counter('slow_requests', (s) => s.slowRequests.count, 'Requests that have entered the log of `DYNAMO SLOW`.'),
     field('sla_ms', (s) => s.config.num('sla-ms'), 'The latency target, `sla-ms`.'),
     counter('sla_requests', (s) => s.sla.requests, 'Requests since the start or `CONFIG RESETSTAT`.'),
     gauge('sla_attained', (s) => s.sla.percentAttained().toFixed(3),

@@ -342,14 +342,15 @@ function replicationSection({ server, client }: Pick<CommandContext, 'server' | 
 }
 
 function cpuSection({ server }: CommandContext): Fields {
-  const { user, system } = server.host.cpu();
+  const { user, system } = server.host.cpu('process');
+  const main = server.host.cpu('main thread');
   return [
     ['used_cpu_sys', system.toFixed(6)],
     ['used_cpu_user', user.toFixed(6)],
     ['used_cpu_sys_children', '0.000000'],
     ['used_cpu_user_children', '0.000000'],
-    ['used_cpu_sys_main_thread', system.toFixed(6)],
-    ['used_cpu_user_main_thread', user.toFixed(6)],
+    ['used_cpu_sys_main_thread', main.system.toFixed(6)],
+    ['used_cpu_user_main_thread', main.user.toFixed(6)],
   ];
 }
 

@@ -14,13 +14,12 @@ import { HEARTBEAT_MS } from '../../cluster/consensus/leadership.ts';
 import type { Planned } from '../../cluster/membership/layout-planner.ts';
 import { TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { sleep } from '../../ports/clock.ts';
-import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { formatPlan } from '../../ring/plan.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { Server } from '../../services/context.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import { denialOf, isAllowed } from '../core/acl-check.ts';
+import { isAllowed, mayAlsoRun } from '../core/acl-check.ts';
 import { isFirstOf, partitionArgument } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, keyAt, withDefaults } from '../core/command.ts';
@@ -48,12 +47,10 @@ const CATCH_UP_HEARTBEATS = 5;
 
 /**
  * Returns true if the user may run `DYNAMO COMMIT`, and so change the members. The dangerous forms of some otherwise
- * harmless subcommands require the same right. The user of a forwarded command is not known, and so may not.
+ * harmless subcommands require the same right.
  */
-export function mayCommit({ client, table }: CommandContext): boolean {
-  if (client.origin !== 'connection') return false;
-  const commit = Argv.from(['DYNAMO', 'COMMIT']);
-  return client.hasAllRights || denialOf(client.user!, table.resolve(commit)!, commit, table) === null;
+export function mayCommit(c: CommandContext): boolean {
+  return mayAlsoRun(c, 'DYNAMO', 'COMMIT');
 }
 
 function peersOf(c: CommandContext): Cluster {

@@ -5,7 +5,7 @@ import type { Selector } from '../../connection/acl-rules.ts';
 import type { Client } from '../../connection/client.ts';
 import { MOVING } from '../../connection/subscriptions.ts';
 import type { Rights } from '../../connection/user.ts';
-import type { Argv } from '../../resp/argv.ts';
+import { Argv } from '../../resp/argv.ts';
 import { describeClient } from './client-line.ts';
 import type { Channels, CommandContext } from './command.ts';
 import { type Command, type CommandTable, type KeyNeeds, needsOf } from './table.ts';
@@ -53,6 +53,16 @@ export function denialOf(rights: Rights, found: Command, argv: Argv, table: Comm
       worst = { user: rights.name, reason, command, argv, at };
   }
   return worst;
+}
+
+/**
+ * Returns true if the current client may run this other command. The user of a forwarded command is unknown, and may
+ * not.
+ */
+export function mayAlsoRun({ client, table }: CommandContext, ...words: string[]): boolean {
+  if (client.origin !== 'connection') return false;
+  const argv = Argv.from(words);
+  return client.hasAllRights || denialOf(client.user!, table.resolve(argv)!, argv, table) === null;
 }
 
 /**

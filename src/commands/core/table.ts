@@ -87,14 +87,24 @@ export class Command implements RuledCommand {
   readonly addsData: boolean;
   /** True if the command fills a key with what other keys hold, as COPY, MOVE and SUNIONSTORE do. */
   readonly storesCopy: boolean;
-  /** A call with at most this many arguments is fast regardless of the key's size. Only a sample of such calls is timed. */
+  /**
+   * A call with at most this many arguments is fast regardless of the key's size. Only a sample of such calls is timed.
+   */
   readonly briefArgc: number;
   readonly noAuth: boolean;
-  /** True if every user may run the command. Without `CLIENT CAPA`, `connect` could show a user only a part of the keys. */
+  /**
+   * True if every user may run the command. Without `CLIENT CAPA`, `connect` could show a user only a part of the keys.
+   */
   readonly needsNoRight: boolean;
   readonly noScript: boolean;
   readonly skipMonitor: boolean;
   readonly skipSlowlog: boolean;
+  /** True if the command can enter the log of slow requests. A client that sends `WAIT` has asked for its wait. */
+  readonly isTraced: boolean;
+  /**
+   * True if tools watch a node with this command. On a busy machine it would push other entries out of the slow logs.
+   */
+  readonly isPoll: boolean;
   /** The position of the key if the command always has exactly one key in a fixed place, and otherwise 0. */
   readonly onlyKey: number;
   /** The ACL rights that the key at `onlyKey` requires, or -1 if the rights depend on options. */
@@ -163,6 +173,8 @@ export class Command implements RuledCommand {
     this.noScript = has('noscript');
     this.skipMonitor = has('skip_monitor') || has('admin');
     this.skipSlowlog = has('skip_slowlog');
+    this.isTraced = this.fullName === 'exec' || !(this.skipSlowlog || /^wait(aof)?$/.test(this.fullName));
+    this.isPoll = /^(info|slowlog\|get|client\|list|dynamo\|(ring|hints|groups|sites|slow))$/.test(this.fullName);
     const [first] = spec.keys ?? [];
     const fixed = spec.keys?.length === 1 && spec.getKeys === undefined && typeof first.begin === 'number';
     this.onlyKey = fixed && first.range !== undefined && first.range.last === 0 ? (first.begin as number) : 0;
@@ -324,6 +336,12 @@ export class CommandTable {
     const positions: number[] = [];
     for (const k of spec.keys ?? []) if (!findKeys(k, argv, positions)) return null;
     return positions;
+  }
+
+  /** Returns the position of a request's first key, or 0 if it has none. */
+  firstKeyPosition(argv: Argv): number {
+    const command = this.find(argv);
+    return (command?.keyed && this.keyPositions(command.spec, argv)?.[0]) || 0;
   }
 
   /** Returns the names of a request's keys. A request with invalid arguments has none. */

@@ -35,7 +35,7 @@ const READS = `
   ping echo time info role lastsave lolwut command pubsub config|get memory|usage memory|stats acl|whoami
   client|id client|info client|list client|getname client|getredir client|trackinginfo client|caching
   cluster|info cluster|keyslot cluster|myid cluster|nodes cluster|shards cluster|slots
-  dynamo|explain dynamo|hints dynamo|peek dynamo|probe dynamo|ring dynamo|siblings`;
+  dynamo|explain dynamo|hints dynamo|peek dynamo|probe dynamo|ring dynamo|siblings dynamo|slow`;
 const SETTINGS = `
   auth hello select reset readonly readwrite monitor dynamo|allkeys
   client|setname client|setinfo client|tracking client|no-evict client|no-touch client|capa`;

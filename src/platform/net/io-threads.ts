@@ -3,10 +3,8 @@
  * which is most of the work for a short command. The threads belong to the process, so embedded servers share them.
  */
 
-import { sumOf } from '../../base/lists.ts';
-import type { Host } from '../../ports/host.ts';
 import type { Log } from '../../ports/log.ts';
-import { systemHost } from '../os/system.ts';
+import { otherThreads } from '../os/system.ts';
 import { IoWorker } from './io-worker.ts';
 
 /** The main thread keeps this many connections, so that a few clients pay no further hop. */
@@ -31,12 +29,6 @@ export function chosenThreads(cores: number, memoryBytes: number): number {
 
 /** The running threads, by their number. */
 export const ioWorkers = new Map<number, IoWorker>();
-
-/** The host of a process whose memory includes that of its I/O threads. */
-export const hostWithThreads: Host = {
-  ...systemHost,
-  bufferBytes: () => systemHost.bufferBytes() + sumOf(ioWorkers.values(), (worker) => worker.usedBytes),
-};
 
 function finishAll(): void {
   for (const worker of ioWorkers.values()) worker.finish();
@@ -72,10 +64,15 @@ export class IoThreads {
   }
 
   private start(number: number): IoWorker {
-    process.off('exit', finishAll).on('exit', finishAll);
-    return new IoWorker(number, (error) => {
+    const worker = new IoWorker(number, (error) => {
       ioWorkers.delete(number);
-      this.log.error({ thread: number, error }, 'an I/O thread has ended, and its clients are closed');
+      otherThreads.delete(worker);
+      if (ioWorkers.size === 0) process.off('exit', finishAll);
+      if (error !== null)
+        this.log.error({ thread: number, error }, 'an I/O thread has ended, and its clients are closed');
     });
+    otherThreads.add(worker);
+    if (ioWorkers.size === 0) process.on('exit', finishAll);
+    return worker;
   }
 }

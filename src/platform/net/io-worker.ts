@@ -53,10 +53,12 @@ export class IoWorker implements Carrier {
   private isFlushDue = false;
   private isStuck = false;
   private hasEnded = false;
+  private readonly onEnd: (error: string | null) => void;
 
-  /** @param onDeath is called before the thread's connections are closed */
-  constructor(number: number, onDeath: (error: string) => void) {
+  /** @param onEnd is called once, before the thread's connections are closed. Its error is null if the thread was idle. */
+  constructor(number: number, onEnd: (error: string | null) => void) {
     this.number = number;
+    this.onEnd = onEnd;
     const [orders, events, parcels] = [newRingMemory(), newRingMemory(), this.parcels.port2];
     this.orders = new RingWriter(orders);
     this.worker = new Worker(new URL(`../net/io-thread${EXTENSION}`, import.meta.url), {
@@ -69,11 +71,23 @@ export class IoWorker implements Carrier {
     let error = 'it has exited';
     this.worker.on('error', (cause) => (error = String((cause as Error).stack ?? cause)));
     this.worker.on('exit', () => {
-      this.hasEnded = true;
-      onDeath(error);
+      this.end(error);
       this.closeAll();
     });
     this.worker.unref();
+  }
+
+  private end(error: string | null): void {
+    if (this.hasEnded) return;
+    this.hasEnded = true;
+    this.onEnd(error);
+  }
+
+  /** Ends the thread when its last server has stopped, so that an embedded server leaves nothing behind. */
+  private endIfUnused(): void {
+    if (this.load > 0 || this.listeners.size > 0) return;
+    this.end(null);
+    void this.worker.terminate();
   }
 
   /** The memory of the thread's objects and buffers, in bytes. */
@@ -112,6 +126,7 @@ export class IoWorker implements Carrier {
 
   forget({ number }: SharedListener): void {
     if (this.listeners.delete(number)) this.post(0, { kind: 'closed listener', listener: number });
+    this.endIfUnused();
   }
 
   private readonly onEvent = (kind: number, id: number, buf: Buffer, start: number, end: number): void => {
@@ -139,6 +154,7 @@ export class IoWorker implements Carrier {
     if (--this.load === 0) this.worker.unref();
     if (connection === null) this.settle(id, null);
     else connection.onEvent(io.CLOSED, NO_BYTES, 0, 0);
+    this.endIfUnused();
   }
 
   private closeAll(): void {

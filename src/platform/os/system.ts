@@ -1,4 +1,5 @@
 /** The real clock, timers, randomness and process: `ports/clock` and `ports/host` over Node. */
+
 import { randomBytes } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
@@ -6,6 +7,7 @@ import { performance } from 'node:perf_hooks';
 import { clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } from 'node:timers';
 import * as v8 from 'node:v8';
 import { tryOr } from '../../base/errors.ts';
+import { sumOf } from '../../base/lists.ts';
 import type { Clock, Random, Timer, Timers } from '../../ports/clock.ts';
 import type { Host } from '../../ports/host.ts';
 
@@ -178,6 +180,18 @@ export function openFilesLimit(): number {
   return limit > 0 ? limit : Number.POSITIVE_INFINITY;
 }
 
+/** Linux: the ns for which this thread has run, and those for which it has waited for a core. */
+const THREAD_TIMES = '/proc/thread-self/schedstat';
+
+/** Where the system does not tell, the result is the time for which the event loop was not idle. */
+function busyMs(): number {
+  const [ran, waited] = textOf(THREAD_TIMES).split(' ').map(Number);
+  return ran > 0 ? (ran + waited) / 1e6 : performance.eventLoopUtilization().active;
+}
+
+/** The threads whose memory counts as buffers of the process. */
+export const otherThreads = new Set<{ readonly usedBytes: number }>();
+
 const idleCpu = new IdleCpu();
 const memoryBytes = memoryLimit(os.totalmem());
 
@@ -188,7 +202,7 @@ export const systemHost: Host = {
   runtime: `node ${process.version}`,
   residentBytes: () => process.memoryUsage.rss(),
   heapUsedBytes: () => process.memoryUsage().heapUsed,
-  bufferBytes: () => process.memoryUsage().external,
+  bufferBytes: () => process.memoryUsage().external + sumOf(otherThreads, (thread) => thread.usedBytes),
   heapLimitBytes: () => v8.getHeapStatistics().heap_size_limit,
   totalMemoryBytes: () => memoryBytes,
   addresses() {
@@ -201,8 +215,9 @@ export const systemHost: Host = {
     }
   },
   idleShare: () => idleCpu.sample(performance.now()),
-  cpu() {
-    const { user, system } = process.cpuUsage();
+  busyMs,
+  cpu(of) {
+    const { user, system } = of === 'process' ? process.cpuUsage() : process.threadCpuUsage();
     return { user: user / 1e6, system: system / 1e6 };
   },
   executable: process.argv[1] ?? process.execPath,

@@ -99,8 +99,12 @@ export class InputFlow {
     if (!state.isHeld(QUEUED) && this.output.holdsTooMuchFor(client)) this.holdBack(client);
     if (input.buffer === null && state.mayRun && !client.suspension.isWaiting) {
       const at = this.execute(client, buf, start, end);
-      if (at < end) this.keep(client, buf, at, end);
+      if (at < end) {
+        input.keptAt = this.server.sla.now();
+        this.keep(client, buf, at, end);
+      }
     } else {
+      input.keptAt = this.server.sla.now();
       this.keep(client, buf, start, end);
       this.runKept(client);
     }

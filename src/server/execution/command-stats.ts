@@ -22,9 +22,6 @@ import type { Output } from './output.ts';
 /** A command with more bytes than this is always timed, because it may be slow even if its kind is usually fast. */
 const MANY_BYTES = 16 * 1024;
 
-/** The commands with which a tool watches a node. On a busy machine they would push other entries out of the slow log. */
-const POLLS = /^(info|slowlog\|get|client\|list|dynamo\|(ring|hints|groups|sites))$/;
-
 const ERROR_BYTE = 45;
 
 /** Returns enough of the error reply in buf[start, end) to tell its kind. */
@@ -107,6 +104,8 @@ export class CommandStats {
     if (client.origin === 'connection') {
       command.stat.recordCall(ms * 1000, stats.tracking);
       client.calls++;
+      // The time of a command that has waited for its reply is no time of a run.
+      if (!client.suspension.isWaiting) this.output.tracer.ranMs = ms;
     }
     stats.latency(command.stat.event, ms);
     const slow = this.slowCallOf(client, command, argv, ms);
@@ -117,7 +116,7 @@ export class CommandStats {
   private slowCallOf(client: Client, command: Command, argv: Argv, ms: number): SlowCall | null {
     const { stats } = this.context.server;
     if (command.skipSlowlog || !stats.isSlow(ms * 1000)) return null;
-    if ((isInternal(client) && client.isUnreported) || (client.isTool && POLLS.test(command.fullName))) return null;
+    if ((isInternal(client) && client.isUnreported) || (client.isTool && command.isPoll)) return null;
     const sent = command.spec.asSent?.(this.context, argv) ?? withoutSecrets(command, argv);
     return { stat: command.stat, ms, args: stats.shorten(sent) };
   }

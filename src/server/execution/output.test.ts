@@ -1,4 +1,5 @@
 // @isolation simulated @quick
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { QuorumBatch } from '../../cluster/quorum/quorum-batch.ts';
@@ -6,13 +7,17 @@ import { Client } from '../../connection/client.ts';
 import type { Connection } from '../../ports/transport.ts';
 import { Delays } from '../../services/stats/delays.ts';
 import { Sla } from '../../services/stats/sla.ts';
+import type { SlowRequests } from '../../services/stats/slow-requests.ts';
 import { IDLE_LISTENER, Output } from './output.ts';
 
 const zero = () => 0;
 
 function setUp(sla = new Sla(zero, zero)) {
   const ends: (() => void)[] = [];
-  const output = new Output({ endOfTick: (run) => void ends.push(run) }, { sla, delays: new Delays(zero) });
+  const output = new Output(
+    { endOfTick: (run) => void ends.push(run) },
+    { sla, delays: new Delays(zero), slowRequests: {} as SlowRequests },
+  );
   const clients: { client: Client; sent: () => string }[] = [];
   const connect = () => {
     let text = '';

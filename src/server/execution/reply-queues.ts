@@ -79,6 +79,7 @@ export class ReplyQueues {
   hold(client: Client, gate: OutputGate): void {
     if (client.isClosed || isInternal(client)) return;
     (client.output.gated ??= []).push(gate);
+    client.output.lastGate = gate;
     gate.whenOpen(() => this.markReady(client));
   }
 

@@ -73,7 +73,10 @@ export class Suspension {
   }
 
   private endWait({ suspension }: Client): void {
-    if (suspension.wait !== null) this.executor.server.stats.waiting[suspension.wait.reason]--;
+    if (suspension.wait === null) return;
+    const { stats, sla } = this.executor.server;
+    stats.waiting[suspension.wait.reason]--;
+    suspension.trace?.spentUntil(suspension.wait.reason, sla.now());
     suspension.wait = null;
   }
 
@@ -106,12 +109,18 @@ export class Suspension {
     // The command may have been refused before it used its quorum read, which covers no other command's keys.
     client.routing.hasQuorumRead = false;
     if (client.isClosed) {
+      suspension.trace = null;
       // A client can be closed in the middle of another command, where those that wait for its keys can't run.
       const release = client.progress?.release;
       if (release) this.executor.timers.endOfTick(release);
       return;
     }
     if (command.since > 0) this.executor.server.sla.onLateReply(command.since);
+    if (client.origin === 'connection') {
+      // The commands behind a wait that the client has asked for are not slow because of it.
+      if (suspension.trace === null) client.input.keptAt = this.executor.server.sla.now();
+      this.executor.output.tracer.onEnded(client);
+    }
     this.executor.output.onResumed(client);
     this.onResume(client);
   }

@@ -68,6 +68,7 @@ export class Delays implements Record<Cause, Delay> {
   readonly now: () => number;
   /** When a timer should run next. */
   private timerDueAt = Number.POSITIVE_INFINITY;
+  private lastStallBeganAt = 0;
 
   constructor(monotonic: () => number) {
     this.now = monotonic;
@@ -79,6 +80,13 @@ export class Delays implements Record<Cause, Delay> {
     // Check for a stall first, because after a stall responses may be read before the timer runs.
     this.busy(this.timerDueAt, now);
     cause.add(Math.max(since, this.stall.endedAt), now, commands);
+  }
+
+  /** Returns how many ms of the latest stall were after `since`. */
+  stalledSince(since: number): number {
+    // A stall that the timer has not noticed yet counts too.
+    const overdueMs = this.now() - Math.max(since, this.timerDueAt);
+    return Math.max(0, overdueMs, this.stall.endedAt - Math.max(since, this.lastStallBeganAt));
   }
 
   /**
@@ -96,6 +104,7 @@ export class Delays implements Record<Cause, Delay> {
     if (to - from < STALL_MS) return;
     const began = Math.max(from, this.stall.endedAt);
     if (to - began < STALL_MS) return;
+    this.lastStallBeganAt = began;
     this.stall.add(began, to, 1);
     this.onStall(to - began);
   }

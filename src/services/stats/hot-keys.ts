@@ -111,7 +111,7 @@ interface Moment {
 }
 
 function momentOf({ clock, host }: Deps): Moment {
-  const { user, system } = host.cpu();
+  const { user, system } = host.cpu('process');
   return { ms: clock.monotonic(), userMs: user * 1000, systemMs: system * 1000 };
 }
 

@@ -204,9 +204,8 @@ export class Stats {
     this.slow.add(ms);
     (stat.slow ??= new SlowCalls()).add(ms);
     const time = Math.floor(this.clock.now() / 1000);
-    const { connection } = client;
-    const name = loggedText(client.name);
-    this.slowlog.push({ id: this.nextSlowId++, time, usec: Math.round(usec), args, peer: connection.remote, name });
+    const [peer, name] = [client.callerAddress, loggedText(client.callerName)];
+    this.slowlog.push({ id: this.nextSlowId++, time, usec: Math.round(usec), args, peer, name });
     if (this.slowlog.length > this.slowlogMax) this.slowlog.splice(0, this.slowlog.length - this.slowlogMax);
   }
 

@@ -13,5 +13,6 @@ export const FAKE_HOST: Omit<Host, 'addresses'> = {
   totalMemoryBytes: () => 16 * 1024 * 1024 * 1024,
   idleShare: () => 1,
   cpu: () => ({ user: 0, system: 0 }),
+  busyMs: () => 0,
   executable: 'sim',
 };

@@ -1,4 +1,4 @@
-// The console's view of the events, slow commands, clients and errors of all nodes.
+// The console's view of the events, slow requests and commands, clients and errors of all nodes.
 import { api } from './api.js';
 import { el, show, table } from './dom.js';
 import { sentenceOf } from './errors.js';
@@ -10,10 +10,11 @@ let parts = null;
 
 export function showActivity(section) {
   if (parts !== null) return;
-  parts = { events: el('div'), slow: el('div'), clients: el('div'), errors: el('div'), refused: el('div') };
+  parts = Object.fromEntries(['events', 'requests', 'slow', 'clients', 'errors', 'refused'].map((name) => [name, el('div')]));
   section.append(
     parts.refused,
     el('section', { class: 'card events' }, el('h2', {}, 'Events'), parts.events),
+    el('section', { class: 'card' }, el('h2', {}, 'Slowest requests'), parts.requests),
     el('section', { class: 'card' }, el('h2', {}, 'Slow commands'), parts.slow),
     el('section', { class: 'card' }, el('h2', {}, 'Clients'), parts.clients),
     el('section', { class: 'card errors' }, el('h2', {}, 'Errors'), parts.errors),
@@ -43,7 +44,7 @@ function reported(sentence, answered, { all }) {
 
 async function look() {
   try {
-    const { events, slow, clients, clientCount, errors, refused, nodes } = await api('activity');
+    const { events, requests, slow, clients, clientCount, errors, refused, nodes } = await api('activity');
     show(parts.refused, refused, () =>
       refused.length === 0
         ? null
@@ -62,6 +63,24 @@ async function look() {
             'Events',
             ['When', 'Kind', 'What'],
             events.map((e) => row([moment(e.at), e.kind, e.text])),
+          ),
+    );
+    show(parts.requests, [requests, nodes], () =>
+      requests.length === 0
+        ? reported('No request of the last five minutes has taken slow-request-ms', nodes.slow, nodes)
+        : table(
+            'Slowest requests',
+            ['#Took', 'Request', 'Waited for', 'When', 'Node', 'Client'],
+            requests.map((r) =>
+              row([
+                n(`${count(r.ms)} ms`),
+                el('td', {}, el('code', { class: 'value' }, `${r.command} ${r.key}`)),
+                r.cause,
+                moment(r.at),
+                r.node,
+                `${r.client} ${r.name}`,
+              ]),
+            ),
           ),
     );
     show(parts.slow, [slow, nodes], () =>
