@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
+import { systemHost } from '../../src/platform/os/system.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
 import { launchOn, startOn, stopCleanly } from '../durability/on-disk.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
@@ -140,4 +141,14 @@ longTest('data is kept in ./data, or where 0.1.0 or 0.2.0 has left it', async (t
   assert.equal(await keysIn(fresh), 1);
   assert.equal(await keysIn(join(fresh, 'data')), 1);
   assert.ok(!existsSync(join(fresh, 'data', 'data')));
+});
+
+longTest('the heap may take two thirds of the memory, unless the operator has set a limit', async (t) => {
+  const heapMb = async (NODE_OPTIONS: string) => {
+    const node = await startNode(t, { mode: 'process', command: [SERVER], env: { ...process.env, NODE_OPTIONS } });
+    return Number((await node.info('memory')).get('mem_heap_limit')) / 2 ** 20;
+  };
+  assert.ok((await heapMb('')) >= (2 / 3) * (systemHost.totalMemoryBytes() / 2 ** 20));
+  for (const option of ['--max-old-space-size=300', '--max_old_space_size=300'])
+    assert.ok((await heapMb(option)) < 500);
 });
