@@ -10,17 +10,8 @@ import type { WaitReason } from './wait-reasons.ts';
 /** A trace keeps this many bytes of its key. */
 export const TRACED_KEY_BYTES = 128;
 
-/** Says what a request can spend its time on, beside the reasons for which a command is suspended. */
-export const OTHER_CAUSES = {
-  command: 'its own run',
-  stall: 'the main thread, which has run other commands or was stalled',
-  input: 'its turn, behind earlier commands of its connection or while the node was overloaded',
-  journal: 'the journal to have the writes on disk',
-  replicas: 'other nodes to confirm its write or its read',
-  coordinator: 'the reply of the node that it was forwarded to',
-} as const;
-
-export type SlowCause = keyof typeof OTHER_CAUSES | WaitReason;
+/** What a request can spend its time on. MONITORING.md explains each cause. */
+export type SlowCause = 'command' | 'stall' | 'input' | 'journal' | 'replicas' | 'coordinator' | WaitReason;
 
 export class RequestTrace {
   client: Client | null = null;

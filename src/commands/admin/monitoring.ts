@@ -214,7 +214,7 @@ function memoryDoctor(c: CommandContext): void {
   const findings: string[] = [];
   if (used > limit * HEAP_WORRY) {
     findings.push(
-      `The heap uses ${humanBytes(used)} of the ${humanBytes(limit)} that it may: lower maxmemory, or raise the heap with NODE_OPTIONS=--max-old-space-size=MB (docs/CLUSTER.md#raise-the-heap).`,
+      `The heap uses ${humanBytes(used)} of the ${humanBytes(limit)} that it may: lower maxmemory, or give the server more memory or a larger heap (docs/CLUSTER.md#the-heap).`,
     );
   }
   if (server.store.journal.backlogBytes > BACKLOG_WORRY) {
