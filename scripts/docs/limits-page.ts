@@ -152,7 +152,7 @@ const memory = () => [
     near the command limit and copies near the copy limit can exhaust a node, because each peer may send it one at
     the same moment.`),
   paragraph(`The memory is that of the machine, or the lower limit of a container or service. The examples assume
-    that the [JavaScript heap](../CLUSTER.md#the-heap) is large enough.`),
+    that the [JavaScript heap](../CLUSTER.md#the-heap) has its default size.`),
   memoryTable(),
   list([
     `The key budget is the default of \`maxmemory\`, beyond which keys stay only on disk. The keys of one
