@@ -18,6 +18,7 @@ export class CurrentCommand {
   /** The partition of the command's only key. Negative if the command has several keys. */
   partition = NO_PARTITION;
   slot = 0;
+  /** The route of the command's first key. It is null if there is none, or if other keys have other replicas. */
   route: Route | null = null;
   /**
    * The routing table for the command's keys. Keys that require a majority have a table of their own
@@ -61,7 +62,7 @@ export class CurrentCommand {
     this.needsCopy = false;
     this.lacksRoom = false;
     this.addsData = true;
-    this.keyGroup = null;
+    this.route = this.keyGroup = null;
     this.partition = NO_PARTITION;
     this.isReplicaRead = false;
     this.isCompared = true;

@@ -122,8 +122,9 @@ export class ManyKeys {
       where = placementOf(facts & ~placement.LACKS_KEYS);
     }
     if (runsAsCoordinator(where)) {
+      this.current.route = spansReplicaSets(routes) ? null : first;
       if (!hasKeys && this.waitIfAnyGranted(client, command, argv, positions, slots)) return 'wait';
-      if (this.mustWaitForAny(client, command, argv, slots, routes)) return 'wait';
+      if (this.mustWaitForAny(client, command, argv, slots)) return 'wait';
     }
     switch (where) {
       case placement.RUN:
@@ -179,10 +180,10 @@ export class ManyKeys {
   }
 
   /** Suspends the command and returns true if one of its slots has an uncommitted write that it must not build on. */
-  private mustWaitForAny(client: Client, command: Command, argv: Argv, slots: number[], routes: Route[]): boolean {
+  private mustWaitForAny(client: Client, command: Command, argv: Argv, slots: number[]): boolean {
     // A write to keys with different replica sets first waits for the uncommitted writes on its slots. If it were
     // dropped together with one of them, a part of it could survive on some replica and break its atomicity.
-    if (command.write && spansReplicaSets(routes))
+    if (command.write && this.current.route === null)
       for (const slot of slots) this.cluster.uncommitted.markDoubtful(slot);
     for (const slot of slots) if (this.checks.mustWait(client, argv, slot)) return true;
     return false;

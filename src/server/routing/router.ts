@@ -25,7 +25,7 @@ import { assert } from '../../base/assert.ts';
 import { REPLY_OVERTAKEN, wrongArity } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Group } from '../../cluster/consensus/group.ts';
-import type { Route } from '../../cluster/replication/routes.ts';
+import { lacksRoom, type Route, type Routes } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { type Client, SEVERAL } from '../../connection/client.ts';
 import { ANYWHERE } from '../../connection/written-partitions.ts';
@@ -34,7 +34,7 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { CurrentCommand } from '../commit/current-command.ts';
 import type { LaterCommands } from '../commit/later-commands.ts';
 import type { Reruns } from '../commit/reruns.ts';
-import { isInternal, isPinned, isRerun } from '../execution/internal-client.ts';
+import { isForwarded, isInternal, isPinned, isRerun } from '../execution/internal-client.ts';
 import type { Outcome } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
@@ -295,8 +295,8 @@ export class Router {
     if (cluster.status.isAlone) return true;
     if (this.current.keyGroup !== null) return this.groupCommands.mayAlsoUse(place);
     const partition = this.runner.keys.partitionOf(slot);
-    // A key with a minimum of copies must be declared, because replicas check only the keys that a command names.
-    if (cluster.majorityKeys.routesOf(key).writeMin() > 1) return false;
+    const routes = cluster.majorityKeys.routesOf(key);
+    if (routes.writeMin() > 1 && (isFlushed || !this.isCoveredByChecks(client, routes, partition))) return false;
     if (isFlushed) {
       this.current.partition = SEVERAL_PARTITIONS;
       return true;
@@ -310,6 +310,18 @@ export class Router {
     if (this.laterCommands.hasOvertaken(client, place, partition)) return false;
     this.current.partition = SEVERAL_PARTITIONS;
     return true;
+  }
+
+  /**
+   * Returns true if a further key with a minimum of copies would have passed the checks of the running command, and has
+   * the same replicas as its other keys. The key is then added to the command's arguments, so replicas check it too.
+   */
+  private isCoveredByChecks(client: Client, needed: Routes, partition: number): boolean {
+    const { routes, route: first } = this.current;
+    if (first === null || (routes !== needed && !this.cluster.majorityKeys.isStrict(routes))) return false;
+    const route = routes.of(partition);
+    if (route.conditionalWrite !== first.conditionalWrite || route.lacksSecondCopy) return false;
+    return route.homesIfTooFew === null && !lacksRoom(route.write, isForwarded(client));
   }
 
   /**
