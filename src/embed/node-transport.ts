@@ -97,6 +97,10 @@ export class NodeTransport implements Transport {
     return listener;
   }
 
+  awaitThreads(): Promise<unknown> | null {
+    return this.base.awaitThreads()?.then(() => new Promise<void>((resolve) => this.run(resolve))) ?? null;
+  }
+
   connect(options: ConnectOptions): Promise<Connection> {
     return new Promise((resolve, reject) => {
       if (this.time.isDead) return;

@@ -88,11 +88,11 @@ export interface ListenOptions {
   keepAliveSeconds?: number;
   /**
    * Returns how many more connections may be accepted. There is no limit if this function is absent. Connections that
-   * are still in their TLS handshake count against the limit.
+   * are still in their TLS handshake, or on their way to an I/O thread, count against the limit.
    */
   room?: () => number;
-  /** Called when a connection is closed before its TLS handshake, because there is no room for it. */
-  onNoRoom?: (host: string) => void;
+  /** Called for a connection that finds no room, and must end it. One with TLS is closed already, and so is null. */
+  onNoRoom?: (host: string, connection: Connection | null) => void;
   /** Called when a TLS handshake fails, with the host of the other end and the port of the listener. */
   onTlsFailure?: (host: string, port: number, why: string) => void;
 }
@@ -126,6 +126,11 @@ export interface Transport {
    * certificate.
    */
   connect(options: ConnectOptions): Promise<Connection>;
+  /**
+   * Resolves when handlers have got the connections and the input that other threads could have read by now. Returns null
+   * if no other thread reads, so that one turn of the event loop does the same.
+   */
+  awaitThreads?(): Promise<unknown> | null;
   /** Resolves a host name to all of its current IP addresses. Rejects if it has none. */
   lookup?(host: string): Promise<string[]>;
   /** Loads the TLS files for outgoing connections. Throws CONFIG if they are invalid. */

@@ -19,8 +19,7 @@ export function bindsOf(config: Config): { host: string; isOptional: boolean }[]
 interface Acceptor {
   readonly freeClientSlots: number;
   accept(connection: Connection, isSentinel?: boolean): void;
-  /** Counts and logs a connection that was closed before its TLS handshake, because no slot was free. */
-  onNoRoom(host: string): void;
+  onNoRoom(host: string, connection: Connection | null): void;
 }
 
 type Listening = Pick<Transport, 'listen'>;
@@ -48,7 +47,7 @@ export class ClientPorts {
     const backlog = this.config.num('tcp-backlog');
     const accept = (connection: Connection) => connections.accept(connection);
     const keepAliveSeconds = this.config.num('tcp-keepalive');
-    const limit = { room: () => connections.freeClientSlots, onNoRoom: (host: string) => connections.onNoRoom(host) };
+    const limit = { room: () => connections.freeClientSlots, onNoRoom: connections.onNoRoom.bind(connections) };
     const tlsPort = this.config.num('tls-port');
     const ports = [
       { port, hasTls: false, accept },

@@ -10,7 +10,7 @@ import type { Users } from '../connection/users.ts';
 import type { WatchedKeys } from '../connection/watched-keys.ts';
 import type { BasicPorts } from '../ports/clock.ts';
 import type { Host } from '../ports/host.ts';
-import type { CertificateFacts } from '../ports/transport.ts';
+import type { CertificateFacts, Transport } from '../ports/transport.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import type { Sites } from '../sites/sites.ts';
@@ -129,6 +129,7 @@ export interface Server extends Meters, BasicPorts {
   readonly memory: { readonly command: number; readonly objects: number; readonly reply: number };
   readonly hotKeys: HotKeys;
   readonly host: Host;
+  readonly transport: Pick<Transport, 'awaitThreads'>;
   readonly keys: WritableKeyspace;
   readonly store: Store;
   readonly allKeys: AllKeys;

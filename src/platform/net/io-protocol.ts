@@ -33,6 +33,9 @@ export const READ_FAR = 16;
 /** A handshake has failed at the listener with this number. The bytes are its host and its reason as JSON. */
 export const TLS_FAILED = 17;
 
+/** Asks the I/O thread to poll its sockets, and comes back behind the events that this has given. */
+export const BARRIER = 18;
+
 export const READ_STEP_BYTES = 128 * 1024;
 /** The most sockets of one thread. The memory of their counters is only reserved until it is used. */
 export const MAX_SOCKETS = 2 ** 20;

@@ -19,6 +19,8 @@ import { type SocketConnection, whenSocketsAreTried } from './socket-connection.
 const POLL_MS = 1;
 /** The thread reports its memory, and frees its spare buffers, at this interval in ms. */
 const UPKEEP_MS = 500;
+/** The first turn of the event loop may be past its poll, the second reads input, and the third the end behind it. */
+const BARRIER_TURNS = 3;
 /** Shorter output is copied into Node's pool of small buffers. */
 const POOLED_BYTES = 4096;
 
@@ -141,8 +143,10 @@ class ClientSocket implements ConnectionHandler {
   }
 }
 
-function unpack(id: number, parcel: io.Parcel): void {
-  if (parcel.kind === 'shared') sharedBuffers.push(Buffer.from(parcel.bytes));
+/** @param parcel undefined for a socket that this thread could not open, as when the process is out of files */
+function unpack(id: number, parcel: io.Parcel | undefined): void {
+  if (parcel === undefined) tell(io.CLOSED, id);
+  else if (parcel.kind === 'shared') sharedBuffers.push(Buffer.from(parcel.bytes));
   else if (parcel.kind === 'closed listener') entrances.delete(parcel.listener);
   else if (parcel.kind === 'listener') {
     const { listener, place, tls } = parcel;
@@ -155,6 +159,11 @@ function unpack(id: number, parcel: io.Parcel): void {
     });
 }
 
+async function passBarrier(): Promise<void> {
+  for (let turn = 0; turn < BARRIER_TURNS; turn++) await new Promise(setImmediate);
+  tell(io.BARRIER, 0);
+}
+
 function upkeep(): void {
   trimSpareBuffers();
   const { used_heap_size, external_memory } = getHeapStatistics();
@@ -163,7 +172,8 @@ function upkeep(): void {
 
 await whenSocketsAreTried();
 const orders = new RingReader(data.orders, (kind, id, buf, start, end) => {
-  if (kind === io.PARCEL) unpack(id, receiveMessageOnPort(data.parcels)!.message);
+  if (kind === io.PARCEL) unpack(id, receiveMessageOnPort(data.parcels)?.message);
+  else if (kind === io.BARRIER) void passBarrier();
   else if (kind === io.FORGET_SHARED) sharedBuffers.length = 0;
   else clients.get(id)?.obey(kind, buf, start, end);
 });

@@ -49,6 +49,7 @@ export class IoWorker implements Carrier {
   /** The long buffers that were written since the last flush. Those that were written twice have a copy at the thread. */
   private readonly written = new Set<Buffer>();
   private readonly shared = new Map<Buffer, { start: number; end: number; index: Buffer }>();
+  private readonly barriers: (() => void)[] = [];
   private sharedCount = 0;
   private isFlushDue = false;
   private isStuck = false;
@@ -81,6 +82,7 @@ export class IoWorker implements Carrier {
     if (this.hasEnded) return;
     this.hasEnded = true;
     this.onEnd(error);
+    for (const pass of this.barriers.splice(0)) pass();
   }
 
   /** Ends the thread when its last server has stopped, so that an embedded server leaves nothing behind. */
@@ -131,6 +133,7 @@ export class IoWorker implements Carrier {
 
   private readonly onEvent = (kind: number, id: number, buf: Buffer, start: number, end: number): void => {
     if (kind === io.CLOSED) this.onClosed(id);
+    else if (kind === io.BARRIER) this.barriers.shift()?.();
     else if (kind === io.OPENED) {
       const connection = new ThreadConnection(this, id, JSON.parse(buf.toString('utf8', start, end)));
       this.connections[id] = connection;
@@ -173,6 +176,12 @@ export class IoWorker implements Carrier {
     if (this.orders.isFull) this.publish();
     if (!this.isFlushDue) void Promise.resolve().then(this.flush);
     this.isFlushDue = true;
+  }
+
+  /** Resolves when the thread has carried out the orders so far, and its events from one poll after that are handled. */
+  barrier(): Promise<void> {
+    this.order(io.BARRIER, 0);
+    return new Promise((pass) => this.barriers.push(pass));
   }
 
   private post(id: number, parcel: io.Parcel, ...transferred: Transferable[]): void {

@@ -65,10 +65,8 @@ export class TcpListener implements Listener, SharedListener {
     // The client has closed the connection already, and its address is unknown now.
     if (socket.destroyed) return;
     const hasRoom = this.arriving < (options.room?.() ?? Number.POSITIVE_INFINITY);
-    if (!hasRoom && this.tls !== null) {
-      // No error can be sent before the handshake, so the connection is just closed, as in Redis.
-      options.onNoRoom?.(hostOf(socket.remoteAddress));
-      socket.destroy();
+    if (!hasRoom) {
+      this.turnAway(socket);
       return;
     }
     this.arriving++;
@@ -86,6 +84,17 @@ export class TcpListener implements Listener, SharedListener {
         else connection.whenClosed(() => threads.mainLoad--);
         onAdmitted(connection);
       });
+    }
+  }
+
+  private turnAway(socket: net.Socket): void {
+    const host = hostOf(socket.remoteAddress);
+    const refuse: OnAdmitted = (connection) => this.options.onNoRoom?.(host, connection);
+    if (this.tls === null) this.entrance.admit(socket, refuse);
+    else {
+      // No error can be sent before the handshake, so the connection is just closed, as in Redis.
+      socket.destroy();
+      refuse(null);
     }
   }
 

@@ -15,7 +15,7 @@ import type {
   Transport,
 } from '../../ports/transport.ts';
 import { connectToAny, handshakeOf, type OneAddress } from './any-address.ts';
-import type { IoThreads } from './io-threads.ts';
+import { type IoThreads, ioWorkers } from './io-threads.ts';
 import { endpoint, fdOf, SocketConnection, whenSocketsAreTried } from './socket-connection.ts';
 import { TcpListener } from './tcp-listener.ts';
 import { certificateFacts, clientTls } from './tls.ts';
@@ -53,6 +53,10 @@ export class TcpTransport implements Transport {
 
   readCertificate(options: TlsOptions): CertificateFacts {
     return certificateFacts(options);
+  }
+
+  awaitThreads(): Promise<unknown> | null {
+    return ioWorkers.size === 0 ? null : Promise.all(ioWorkers.values().map((worker) => worker.barrier()));
   }
 
   async lookup(host: string): Promise<string[]> {

@@ -16,7 +16,7 @@ import type { ClusterRouting } from '../routing/cluster-routing.ts';
 import { ClientIds } from './client-ids.ts';
 import { ClientLimits } from './client-limits.ts';
 import { InputFlow } from './input-flow.ts';
-import { RefusalWarnings, refusalOf, refuse } from './refusals.ts';
+import { NO_SLOT, RefusalWarnings, refusalOf, refuse } from './refusals.ts';
 
 export class Connections {
   /** Clients by id, in order of arrival. */
@@ -97,7 +97,9 @@ export class Connections {
     return true;
   }
 
-  onNoRoom(host: string): void {
+  /** Counts and logs a connection for which its listener has found no free slot, and refuses it unless it is closed. */
+  onNoRoom(host: string, connection: Connection | null): void {
+    if (connection !== null) refuse(connection, NO_SLOT);
     this.server.stats.connectionsReceived++;
     this.server.stats.connectionsRejected++;
     this.warnings.warnOfLimit(host);

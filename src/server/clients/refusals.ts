@@ -26,12 +26,13 @@ const PLAIN_SENTINEL =
   'a client speaks TLS at sentinel-port, and was disconnected. Set sentinel-tls yes for such clients';
 const TOO_MANY =
   'a client was refused, because maxclients is reached. Raise that directive, or look for idle connections in CLIENT LIST';
+export const NO_SLOT = '-ERR max number of clients reached\r\n';
 /** The minimum interval between two of these warnings with the same text, in ms. */
 const WARNING_MS = 60_000;
 
 /** Returns the error with which a new connection is refused, or null if it is accepted. */
 export function refusalOf({ config, users }: Server, connection: Connection, freeSlots: number): string | null {
-  if (freeSlots <= 0) return '-ERR max number of clients reached\r\n';
+  if (freeSlots <= 0) return NO_SLOT;
   return config.bool('protected-mode') && users.default.noPass && !isLocal(connection.remote) ? DENIED : null;
 }
 

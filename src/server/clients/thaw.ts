@@ -93,6 +93,7 @@ export class Thaw {
       const until = await this.acceptQueued();
       this.earlyClients = new Set(this.server.clients.values());
       while (this.server.clock.monotonic() < until) await this.cluster.sleep(PAUSE_MS);
+      await this.server.transport.awaitThreads?.();
       this.earlyClients = null;
     } while (this.cluster.readiness.node() !== 'starved' && this.takeFreeze());
     this.dropped = null;
@@ -106,7 +107,7 @@ export class Thaw {
 
   /** Waits until the listener's queue is emptied. Resolves with the monotonic time until which the node reads on. */
   private async acceptQueued(): Promise<number> {
-    const { clock, stats, timers } = this.server;
+    const { clock, stats, timers, transport } = this.server;
     const latest = clock.monotonic() + MAX_MS;
     let acceptedAt = clock.monotonic();
     for (let quiet = 0; quiet < QUIET_PAUSES;) {
@@ -114,6 +115,7 @@ export class Thaw {
       await this.cluster.sleep(PAUSE_MS);
       // A slow process may run one timer after another without a poll, but it polls before the end of the tick.
       await new Promise<void>((resolve) => timers.endOfTick(resolve));
+      await transport.awaitThreads?.();
       if (stats.connectionsReceived === seen || clock.monotonic() >= latest) quiet++;
       else acceptedAt = clock.monotonic();
     }
