@@ -5,7 +5,8 @@
  *   npm run bench:cluster                      everything (some 30 minutes); `npm run build` comes first
  *   npm run bench:cluster -- --quick           a few minutes: fewer requests and keys, one round
  *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join
- *                                              equal first visits queue speed jobs quiet tail scale outage durable
+ *                                              equal first connections visits queue speed jobs quiet tail scale
+ *                                              outage durable
  *   npm run bench:cluster -- --only main       rates, sizes and latency
  *   npm run bench:cluster -- --rounds 5        rounds of the rate rows, and runs of each outage (default 3)
  *   npm run bench:cluster -- --check           exit code 1 when a floor is missed
@@ -19,6 +20,7 @@ import { parseArgs } from 'node:util';
 import type { ProcessCluster } from '../compat-tests/harness/cluster.ts';
 import { sendAll } from '../compat-tests/harness/pipeline.ts';
 import { sleep } from '../compat-tests/harness/waiting.ts';
+import { connectionsTable } from './bench/connections.ts';
 import { Crowd, type Stretch } from './bench/crowd.ts';
 import { durableTable } from './bench/durable.ts';
 import { equalPromiseTable } from './bench/equal-promise.ts';
@@ -432,6 +434,7 @@ if (wants('split')) await split();
 if (wants('join')) await join();
 if (wants('equal')) showTable('equal', await equalPromiseTable(rounds));
 if (wants('first')) showTable('first', await firstClusterTable(rounds));
+if (wants('connections')) showTable('connections', await connectionsTable(rounds));
 if (wants('visits')) showTable('visits', await visitsTable(rounds));
 if (wants('queue')) showTable('queue', await warmQueueTable(rounds));
 if (wants('speed')) showTable('speed', await speedTable(rounds));

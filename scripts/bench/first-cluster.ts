@@ -99,11 +99,15 @@ export async function compare<Client>(
   return [`${thousands(middles[0][0])}/s`, ...cells];
 }
 
-/** Starts both systems, and passes on a function for each that opens a client, and their scope. */
-export async function withFirstCluster<T>(use: (openers: (() => Redis)[], scope: Scope) => Promise<T>): Promise<T> {
+/** Starts both systems, and passes on a function for each that opens a client. `args` go to Gramme's nodes. */
+export async function withFirstCluster<T>(
+  use: (openers: (() => Redis)[], scope: Scope, cluster: Rehearsal) => Promise<T>,
+  args: string[] = [],
+): Promise<T> {
   const scope = new ManualScope();
   try {
     const cluster = await Rehearsal.init(scope, join(temporaryDirectory(scope), 'cluster'), 'locks=lock:');
+    cluster.serverArgs = args;
     await cluster.startAll();
     const openers = [() => connect(HOSTS, appLogin(cluster.folder)), await startOpponent(scope, cluster.folder)];
     const closing = (client: Redis) => {
@@ -113,6 +117,7 @@ export async function withFirstCluster<T>(use: (openers: (() => Redis)[], scope:
     return await use(
       openers.map((open) => () => closing(open())),
       scope,
+      cluster,
     );
   } finally {
     await scope.end();

@@ -4,7 +4,7 @@
  */
 import { copyBytes } from '../base/bytes.ts';
 import type { Argv } from '../resp/argv.ts';
-import type { Client } from './client.ts';
+import type { OutputGate } from './output-gate.ts';
 import type { WaitReason } from './wait-reasons.ts';
 
 /** A trace keeps this many bytes of its key. */
@@ -12,6 +12,14 @@ export const TRACED_KEY_BYTES = 128;
 
 /** What a request can spend its time on. MONITORING.md explains each cause. */
 export type SlowCause = 'command' | 'stall' | 'input' | 'journal' | 'replicas' | 'coordinator' | WaitReason;
+
+/** What a trace needs of its `Client`. */
+interface Client {
+  readonly callerAddress: string;
+  readonly callerName: string;
+  readonly isClosed: boolean;
+  readonly output: { readonly lastGate: OutputGate | null };
+}
 
 export class RequestTrace {
   client: Client | null = null;

@@ -40,6 +40,7 @@ export class Rehearsal {
   /** The processes of `gramme` that run. */
   readonly tools = new Set<Child>();
   readonly folder: string;
+  serverArgs: string[] = [];
   private readonly scope: Scope;
   private readonly admins = new Map<string, Redis>();
   /** The environment of servers and tools. `bin/gramme-server` finds Node.js on the PATH. */
@@ -101,7 +102,7 @@ export class Rehearsal {
   /** Starts a node, and waits until its probe says that it is ready. */
   async start(host: string): Promise<void> {
     const options = { env: this.env, name: host };
-    const child = new Child(this.scope, [SERVER, join(this.folder, host, 'gramme.conf')], options);
+    const child = new Child(this.scope, [SERVER, join(this.folder, host, 'gramme.conf'), ...this.serverArgs], options);
     this.nodes.set(host, child);
     await until(async () => {
       assert.ok(!child.hasEnded, `${host} has ended:\n${child.log}`);

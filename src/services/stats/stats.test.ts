@@ -7,7 +7,7 @@ import { CommandStat } from '../../connection/command-stat.ts';
 import { Argv } from '../../resp/argv.ts';
 import { Stats } from './stats.ts';
 
-const client = { name: 'n', connection: { remote: '127.0.0.1:5' } } as unknown as Client;
+const client = { callerName: 'n', callerAddress: '127.0.0.1:5' } as Client;
 
 function make() {
   const clock = { ms: 1000, now: () => clock.ms, monotonic: () => clock.ms };

@@ -10,7 +10,9 @@ let parts = null;
 
 export function showActivity(section) {
   if (parts !== null) return;
-  parts = Object.fromEntries(['events', 'requests', 'slow', 'clients', 'errors', 'refused'].map((name) => [name, el('div')]));
+  parts = Object.fromEntries(
+    ['events', 'requests', 'slow', 'clients', 'errors', 'refused'].map((name) => [name, el('div')]),
+  );
   section.append(
     parts.refused,
     el('section', { class: 'card events' }, el('h2', {}, 'Events'), parts.events),
