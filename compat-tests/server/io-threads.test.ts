@@ -1,13 +1,17 @@
 // @isolation process
 /** Which thread gets a connection, and what happens when threads die or end. Other tests use `GRAMME_TEST_IO_THREADS`. */
+
 import assert from 'node:assert/strict';
 import { hash, randomBytes } from 'node:crypto';
-import { test } from 'node:test';
+import { readFileSync } from 'node:fs';
+import { connect } from 'node:net';
 import type { Redis } from 'ioredis';
 import { chosenThreads, ioWorkers, MAIN_THREAD_CONNECTIONS } from '../../src/platform/net/io-threads.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { startNode } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
+import { Box } from '../limits/large-values/box.ts';
 
 const GB = 2 ** 30;
 delete process.env['GRAMME_TEST_IO_THREADS'];
@@ -81,4 +85,32 @@ test('the clients of a thread that dies are closed, and the node goes on with a 
   assert.equal(await other.rpush('jobs', 'job'), 1);
   const [next] = await beyondMainThread(node, 1);
   assert.deepEqual([await threadOf(next), await next.lpop('jobs')], [thread, 'job']);
+});
+
+longTest('long replies of one length never get the bytes of another client', async (t) => {
+  const node = await startNode(t, { mode: 'process', directives: { 'io-threads': 3 } });
+  const reads = async (redis: Redis, user: number) => {
+    const value = Buffer.alloc(300_000, `${user},`);
+    await redis.set(`user:${user}`, value);
+    const lane = async () => {
+      for (let i = 0; i < 40; i++) assert.ok(value.equals((await redis.getBuffer(`user:${user}`))!), `user ${user}`);
+    };
+    await Promise.all([lane(), lane(), lane()]);
+  };
+  await Promise.all((await beyondMainThread(node, 40)).map(reads));
+});
+
+longTest('a node of 512 MB stays within its memory when clients on its thread read nothing', async (t) => {
+  const node = await new Box(t).node({ 'io-threads': 2 });
+  const [admin] = await beyondMainThread(node, 1);
+  await admin.set('page', 'x'.repeat(50_000));
+  for (let round = 1; round <= 2; round++) {
+    const sockets = Array.from({ length: 200 }, () => connect(node.port, node.host).on('error', () => {}));
+    for (const socket of sockets) socket.write('GET page\r\n'.repeat(200));
+    await eventually(async () => assert.ok(Number((await node.info('stats')).get('evicted_clients')) > 100 * round));
+    for (const socket of sockets) socket.destroy();
+  }
+  const peakKb = Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${node.child.pid}/status`, 'latin1'))![1]);
+  const mappedKb = Number(/RssFile:\s+(\d+)/.exec(readFileSync(`/proc/${node.child.pid}/status`, 'latin1'))![1]);
+  assert.ok(peakKb - mappedKb < 512 * 1024, `${peakKb - mappedKb} KB`);
 });

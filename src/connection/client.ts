@@ -12,6 +12,7 @@ import type { Argv } from '../resp/argv.ts';
 import { RequestParser } from '../resp/parser.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import type { SlicedWork, Waiter } from '../store/keyspace/sliced-work.ts';
+import type { Arrivals } from './arrivals.ts';
 import type { CommandStat } from './command-stat.ts';
 import { ConnectionState, type Presence } from './connection-state.ts';
 import type { KeyListing } from './key-listing.ts';
@@ -181,8 +182,8 @@ export class ClientInput {
   waitedMs = 0;
   /** The wall-clock time at which input last arrived, in ms. */
   lastMs = 0;
-  /** When the latest input that had to wait arrived, or a blocking command before it ended, in monotonic ms. */
-  keptAt = 0;
+  /** When the input in `buffer` arrived. It is not null while there is any. */
+  arrivals: Arrivals | null = null;
 
   /** The memory that the buffer takes, in bytes. The end of a large buffer takes none until it is written to. */
   get bytes(): number {

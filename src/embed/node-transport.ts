@@ -43,8 +43,8 @@ class NodeConnection implements Connection {
     return this.inner.heldBytes;
   }
 
-  write(buf: Buffer, start: number, end: number): boolean {
-    return this.inner.write(buf, start, end);
+  write(buf: Buffer, start: number, end: number, isConstant?: boolean): boolean {
+    return this.inner.write(buf, start, end, isConstant);
   }
   pending(): number {
     return this.inner.pending();

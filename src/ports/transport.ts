@@ -20,8 +20,9 @@ export interface Connection {
   /**
    * Writes buf[start, end). Returns true if the bytes were sent or copied, so that the buffer may be reused. Returns
    * false if the connection still refers to the buffer, which must then stay unchanged.
+   * @param isConstant true if `buf` never changes again, so that one copy can serve all connections that get it
    */
-  write(buf: Buffer, start: number, end: number): boolean;
+  write(buf: Buffer, start: number, end: number, isConstant?: boolean): boolean;
   /** Returns the number of written bytes that the operating system has not accepted yet. */
   pending(): number;
   pause(): void;

@@ -5,12 +5,15 @@
  * While the main thread does not take its input, this thread reads no socket. It still carries out the main thread's
  * orders then, because the main thread may be waiting for room for them.
  */
-import { getHeapStatistics } from 'node:v8';
+
 import { receiveMessageOnPort, workerData } from 'node:worker_threads';
+import { assert } from '../../base/assert.ts';
 import { copyBytes, u32At } from '../../base/bytes.ts';
-import { trimSpareBuffers } from '../../base/spare-buffers.ts';
+import { sumOf } from '../../base/lists.ts';
+import { recycleBuffer, takeBuffer, trimSpareBuffers } from '../../base/spare-buffers.ts';
 import type { ConnectionHandler } from '../../ports/transport.ts';
 import { Entrance } from './entrance.ts';
+import { ThreadMemory } from './io-memory.ts';
 import * as io from './io-protocol.ts';
 import { MAX_EVENT_BYTES, NO_BYTES, RingReader, RingWriter } from './io-ring.ts';
 import { type SocketConnection, whenSocketsAreTried } from './socket-connection.ts';
@@ -29,8 +32,7 @@ const events = new RingWriter(data.events);
 const entrances = new Map<number, Entrance>();
 const clients = new Map<number, ClientSocket>();
 const sharedBuffers: Buffer[] = [];
-/** Takes longer output. It is replaced whenever a socket keeps it. */
-let spare = Buffer.allocUnsafeSlow(MAX_EVENT_BYTES);
+const memory = new ThreadMemory(() => sumOf(clients.values(), ({ connection }) => connection.pending()));
 let isFlushDue = false;
 
 function tell(kind: number, id: number, buf = NO_BYTES, start = 0, end = buf.length): void {
@@ -52,7 +54,9 @@ function flush(): void {
 /** This thread's end of a `ThreadConnection`. */
 class ClientSocket implements ConnectionHandler {
   private readonly id: number;
-  private readonly connection: SocketConnection;
+  readonly connection: SocketConnection;
+  /** The pooled buffer that the socket still writes from. */
+  private lent: Buffer | null = null;
   private written = 0;
   private isWatched = false;
   private isPaused = false;
@@ -93,6 +97,8 @@ class ClientSocket implements ConnectionHandler {
   }
 
   onDrain(): void {
+    if (this.lent !== null) recycleBuffer(this.lent);
+    this.lent = null;
     if (this.isWatched) tell(io.DRAINED, this.id);
     this.isWatched = false;
   }
@@ -109,7 +115,7 @@ class ClientSocket implements ConnectionHandler {
     if (kind === io.DATA) this.writeCopy(buf, start, end);
     else if (kind === io.WRITE_SHARED) {
       const bytes = sharedBuffers[u32At(buf, start)];
-      this.write(bytes, bytes.length);
+      this.write(bytes, 0, bytes.length);
     } else if (kind === io.WATCH) {
       this.isWatched = true;
       if (connection.pending() === 0) this.onDrain();
@@ -126,14 +132,23 @@ class ClientSocket implements ConnectionHandler {
 
   /** Writes bytes of the ring, to which no socket may refer afterwards. */
   private writeCopy(buf: Buffer, start: number, end: number): void {
-    const copy = end - start < POOLED_BYTES ? Buffer.allocUnsafe(end - start) : spare;
-    const isFree = this.write(copy, copyBytes(copy, 0, buf, start, end));
-    if (!isFree && copy === spare) spare = Buffer.allocUnsafeSlow(MAX_EVENT_BYTES);
+    const length = end - start;
+    memory.onCopied(length);
+    if (this.connection.isBackedUp) {
+      const isCopied = this.write(buf, start, end);
+      assert(isCopied, 'a backlog copies what is a small part of the ring');
+      return;
+    }
+    const copy = length < POOLED_BYTES ? Buffer.allocUnsafe(length) : takeBuffer(length);
+    const isFree = this.write(copy, 0, copyBytes(copy, 0, buf, start, end));
+    if (length < POOLED_BYTES) return;
+    if (isFree) recycleBuffer(copy);
+    else this.lent = copy;
   }
 
-  private write(buf: Buffer, length: number): boolean {
-    const isFree = this.connection.write(buf, 0, length);
-    this.written = (this.written + length) | 0;
+  private write(buf: Buffer, start: number, end: number): boolean {
+    const isFree = this.connection.write(buf, start, end);
+    this.written = (this.written + end - start) | 0;
     this.countTaken();
     return isFree;
   }
@@ -146,8 +161,10 @@ class ClientSocket implements ConnectionHandler {
 /** @param parcel undefined for a socket that this thread could not open, as when the process is out of files */
 function unpack(id: number, parcel: io.Parcel | undefined): void {
   if (parcel === undefined) tell(io.CLOSED, id);
-  else if (parcel.kind === 'shared') sharedBuffers.push(Buffer.from(parcel.bytes));
-  else if (parcel.kind === 'closed listener') entrances.delete(parcel.listener);
+  else if (parcel.kind === 'shared') {
+    sharedBuffers.push(Buffer.from(parcel.bytes));
+    memory.onCopied(parcel.bytes.byteLength);
+  } else if (parcel.kind === 'closed listener') entrances.delete(parcel.listener);
   else if (parcel.kind === 'listener') {
     const { listener, place, tls } = parcel;
     const onTlsFailure = (host: string, why: string) => tellJson(io.TLS_FAILED, listener, [host, why]);
@@ -166,8 +183,7 @@ async function passBarrier(): Promise<void> {
 
 function upkeep(): void {
   trimSpareBuffers();
-  const { used_heap_size, external_memory } = getHeapStatistics();
-  Atomics.store(data.usedKib, 0, (used_heap_size + external_memory) / 1024);
+  Atomics.store(data.usedKib, 0, memory.collectIfWorthwhile() / 1024);
 }
 
 await whenSocketsAreTried();

@@ -5,11 +5,13 @@
  * The main thread blocks while the ring of its orders is full. That costs it no more than writing the bytes itself, and
  * keeps a fast publisher from piling up output for subscribers that read in time.
  */
+
 import type * as net from 'node:net';
 import * as path from 'node:path';
 import { setTimeout } from 'node:timers';
 import { MessageChannel, type Transferable, Worker } from 'node:worker_threads';
 import { putU32 } from '../../base/bytes.ts';
+import { exposeCollector } from '../os/heap.ts';
 import type { OnAdmitted, Place } from './entrance.ts';
 import * as io from './io-protocol.ts';
 import { MAX_EVENT_BYTES, NO_BYTES, newRingMemory, RingReader, RingWriter } from './io-ring.ts';
@@ -46,7 +48,10 @@ export class IoWorker implements Carrier {
   private readonly arrivals = new Map<number, OnAdmitted>();
   private readonly freeIds: number[] = [];
   private readonly listeners = new Map<number, SharedListener>();
-  /** The long buffers that were written since the last flush. Those that were written twice have a copy at the thread. */
+  /**
+   * The long constant buffers that were written since the last flush. Those that were written twice have a copy at the
+   * thread.
+   */
   private readonly written = new Set<Buffer>();
   private readonly shared = new Map<Buffer, { start: number; end: number; index: Buffer }>();
   private readonly barriers: (() => void)[] = [];
@@ -56,12 +61,15 @@ export class IoWorker implements Carrier {
   private hasEnded = false;
   private readonly onEnd: (error: string | null) => void;
 
-  /** @param onEnd is called once, before the thread's connections are closed. Its error is null if the thread was idle. */
+  /**
+   * @param onEnd is called once, before the thread's connections are closed. Its error is null if the thread was idle.
+   */
   constructor(number: number, onEnd: (error: string | null) => void) {
     this.number = number;
     this.onEnd = onEnd;
     const [orders, events, parcels] = [newRingMemory(), newRingMemory(), this.parcels.port2];
     this.orders = new RingWriter(orders);
+    exposeCollector();
     this.worker = new Worker(new URL(`../net/io-thread${EXTENSION}`, import.meta.url), {
       name: `io-${number}`,
       workerData: { orders, events, parcels, taken: this.taken, usedKib: this.usedKib } satisfies io.IoThreadData,
@@ -178,7 +186,9 @@ export class IoWorker implements Carrier {
     this.isFlushDue = true;
   }
 
-  /** Resolves when the thread has carried out the orders so far, and its events from one poll after that are handled. */
+  /**
+   * Resolves when the thread has carried out the orders so far, and its events from one poll after that are handled.
+   */
   barrier(): Promise<void> {
     this.order(io.BARRIER, 0);
     return new Promise((pass) => this.barriers.push(pass));
@@ -189,9 +199,12 @@ export class IoWorker implements Carrier {
     this.order(io.PARCEL, id);
   }
 
-  write(id: number, buf: Buffer, start: number, end: number): boolean {
-    if (!WriteBacklog.isWorthCopying(buf, end - start)) {
-      if (this.written.has(buf)) return this.writeShared(id, buf, start, end);
+  write(id: number, buf: Buffer, start: number, end: number, isConstant: boolean): void {
+    if (isConstant && !WriteBacklog.isWorthCopying(buf, end - start)) {
+      if (this.written.has(buf)) {
+        this.writeShared(id, buf, start, end);
+        return;
+      }
       this.written.add(buf);
     }
     for (; end - start > MAX_EVENT_BYTES; start += MAX_EVENT_BYTES) {
@@ -199,14 +212,13 @@ export class IoWorker implements Carrier {
       this.orders.publish();
     }
     this.order(io.DATA, id, buf, start, end);
-    return true;
   }
 
   /**
-   * Writes a long buffer that many clients may get, such as a published message. The thread keeps one copy for all of
-   * them. The result is false, so that the same buffer still means the same bytes.
+   * Writes a long constant buffer that many clients get, such as a published message. The thread keeps one copy for
+   * all.
    */
-  private writeShared(id: number, buf: Buffer, start: number, end: number): false {
+  private writeShared(id: number, buf: Buffer, start: number, end: number): void {
     let copy = this.shared.get(buf);
     if (copy?.start !== start || copy.end !== end) {
       copy = { start, end, index: Buffer.alloc(Uint32Array.BYTES_PER_ELEMENT) };
@@ -216,7 +228,6 @@ export class IoWorker implements Carrier {
       this.post(0, { kind: 'shared', bytes }, bytes);
     }
     this.order(io.WRITE_SHARED, id, copy.index);
-    return false;
   }
 
   private readonly flush = (): void => {

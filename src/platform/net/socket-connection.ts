@@ -132,6 +132,11 @@ export class SocketConnection implements Connection {
     if (streamWrap !== null) this.handle = handleOf(this.socket);
   }
 
+  /** True if the system has not taken all earlier output, so that a write copies a small part of a buffer. */
+  get isBackedUp(): boolean {
+    return this.owesDrain;
+  }
+
   write(buf: Buffer, start: number, end: number): boolean {
     const { socket, backlog } = this;
     if (socket.destroyed || socket.writableEnded) return true;

@@ -20,8 +20,8 @@ export interface Carrier {
   readonly number: number;
   readonly taken: Int32Array;
   order(kind: number, id: number): void;
-  /** Returns false if the bytes must stay unchanged for now. */
-  write(id: number, buf: Buffer, start: number, end: number): boolean;
+  /** Copies the bytes. */
+  write(id: number, buf: Buffer, start: number, end: number, isConstant: boolean): void;
 }
 
 export class ThreadConnection implements Connection {
@@ -59,12 +59,11 @@ export class ThreadConnection implements Connection {
     if (!this.isGone) this.thread.order(kind, this.id);
   }
 
-  write(buf: Buffer, start: number, end: number): boolean {
+  write(buf: Buffer, start: number, end: number, isConstant = false): boolean {
     if (this.isGone) return true;
     this.written = (this.written + end - start) | 0;
-    if (this.thread.write(this.id, buf, start, end)) return true;
-    this.watch();
-    return false;
+    this.thread.write(this.id, buf, start, end, isConstant);
+    return true;
   }
 
   pending(): number {

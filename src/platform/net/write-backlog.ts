@@ -8,6 +8,11 @@
 import { recycleBuffer, takeBuffer } from '../../base/spare-buffers.ts';
 
 const CHUNK_BYTES = 16 * 1024;
+/**
+ * Once this many bytes have been copied in a row, chunks have that size. `malloc` gives such a block a mapping of its own,
+ * so the memory of a long backlog goes back to the system (`platform/os/allocator.ts`).
+ */
+const LARGE_CHUNK_BYTES = 768 * 1024;
 /** At most this many sent chunks wait for their return to the pool. */
 const MAX_SENT_CHUNKS = 64;
 
@@ -16,6 +21,8 @@ export class WriteBacklog {
   bytes = 0;
   private chunk: Buffer | null = null;
   private sent: Buffer[] = [];
+  /** The bytes of the full chunks that have been sent in a row. */
+  private runBytes = 0;
   private readonly send: (bytes: Buffer) => void;
 
   /** @param send passes bytes to the socket, which may keep them */
@@ -30,21 +37,23 @@ export class WriteBacklog {
 
   append(buf: Buffer, start: number, end: number): void {
     while (start < end) {
-      this.chunk ??= takeBuffer(CHUNK_BYTES);
+      this.chunk ??=
+        this.runBytes < LARGE_CHUNK_BYTES ? takeBuffer(CHUNK_BYTES) : Buffer.allocUnsafeSlow(LARGE_CHUNK_BYTES);
       const copied = buf.copy(this.chunk, this.bytes, start, end);
       this.bytes += copied;
       start += copied;
-      if (this.bytes === CHUNK_BYTES) this.flush();
+      if (this.bytes === this.chunk.length) this.flush();
     }
   }
 
   /** Passes the chunk that is being filled to the socket. */
   flush(): void {
     const { chunk, bytes } = this;
+    this.runBytes = bytes === chunk?.length ? this.runBytes + bytes : 0;
     if (chunk === null) return;
     this.chunk = null;
     this.bytes = 0;
-    if (this.sent.length < MAX_SENT_CHUNKS) this.sent.push(chunk);
+    if (chunk.length === CHUNK_BYTES && this.sent.length < MAX_SENT_CHUNKS) this.sent.push(chunk);
     this.send(chunk.subarray(0, bytes));
   }
 

@@ -33,8 +33,9 @@ export function growthPercent(oldBytes: number, youngBytes: number, isTight: boo
 
 /**
  * Keeps the old generation's room larger than the young generation, until the process ends. V8 begins a full collection
- * whenever that room is smaller, so with a small heap it would begin the next one as soon as one has ended. V8's options
- * for a later start are no remedy, because it then collects without its concurrent marking, and blocks the process.
+ * whenever that room is smaller, so with a small heap it would begin the next one as soon as one has ended. V8's
+ * options for a later start are no remedy, because it then collects without its concurrent marking, and blocks the
+ * process.
  * @param isTight true if the process has little memory, and should collect more often to keep its heap small
  */
 export function paceCollections(isTight = false): void {
@@ -62,7 +63,16 @@ function withOptions<T>(names: readonly string[], work: () => T): T {
 }
 
 let collect: Collect | null = null;
-const collector = () => (collect ??= withOptions(['expose-gc'], () => vm.runInNewContext('gc') as Collect));
+
+/**
+ * Gives all further contexts and threads the global function `gc`. It can't be undone, because a thread starts later.
+ */
+export const exposeCollector = () => v8.setFlagsFromString('--expose-gc');
+
+function collector(): Collect {
+  if (collect === null) exposeCollector();
+  return (collect ??= vm.runInNewContext('gc') as Collect);
+}
 
 export const systemHeap: Heap = {
   sizes() {

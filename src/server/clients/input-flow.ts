@@ -15,6 +15,7 @@
 import { MAX_COMMAND_BYTES, OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
 import { recycleBuffer } from '../../base/spare-buffers.ts';
 import { describeClient } from '../../commands/core/client-line.ts';
+import { Arrivals } from '../../connection/arrivals.ts';
 import type { Client } from '../../connection/client.ts';
 import type { End } from '../../connection/connection-ends.ts';
 import { HOLD, STOPPED } from '../../connection/connection-state.ts';
@@ -100,11 +101,12 @@ export class InputFlow {
     if (input.buffer === null && state.mayRun && !client.suspension.isWaiting) {
       const at = this.execute(client, buf, start, end);
       if (at < end) {
-        input.keptAt = this.server.sla.now();
+        input.arrivals = new Arrivals(client.netIn, this.server.sla.now());
         this.keep(client, buf, at, end);
       }
     } else {
-      input.keptAt = this.server.sla.now();
+      if (input.buffer === null) input.arrivals = new Arrivals(client.netIn, this.server.sla.now());
+      else input.arrivals!.add(client.netIn, this.server.sla.now());
       this.keep(client, buf, start, end);
       this.runKept(client);
     }
@@ -147,6 +149,9 @@ export class InputFlow {
   /** Runs the input in the client's buffer, unless it must still wait. */
   private runKept(client: Client): void {
     const { input } = client;
+    const { limits } = this.connections;
+    // Pipelines that have been read already make output without any further input.
+    if (input.buffer !== null && limits.isDue) limits.enforce(this.dispatch.now);
     if (input.buffer === null || client.suspension.isWaiting || !client.state.mayRun) return;
     const { buffer: pending, start: pendingStart, end: pendingEnd } = input;
     if (pendingEnd - pendingStart < input.parser.bytesWanted()) return;
@@ -190,6 +195,7 @@ export class InputFlow {
       }
       if (argv.argc === 0) continue;
       if (this.routing !== null) this.routing.backpressure.admitted += 1 + weightOf(bytes);
+      if (client.input.buffer !== null) client.input.arrivals!.moveTo(client.netIn - (end - at));
       this.dispatch.receive(client, argv);
       if (client.suspension.isWaiting || !client.state.takesCommands) {
         this.dispatch.keyLoader.prefetchPipeline(buf, at, end);

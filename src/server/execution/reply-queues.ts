@@ -24,7 +24,7 @@ const COALESCE_BYTES = tunable('output-coalesce-bytes', 16 * 1024, 4);
 /** What the queues need from `Output`. */
 interface Sender {
   /** Writes to the client's connection. Returns true if the buffer may be reused. */
-  write(client: Client, buf: Buffer, start: number, end: number): boolean;
+  write(client: Client, buf: Buffer, start: number, end: number, isConstant?: boolean): boolean;
   /** Ends the connection of a closing client. */
   end(client: Client): void;
   /** Makes sure that `drain` is called at the end of the tick. */
@@ -192,7 +192,7 @@ export class ReplyQueues {
       const bytes = bytesOf(queue[i]);
       const isAlone = bytes.length === length || SCRATCH_BYTES.isExceededBy(bytes.length);
       if (at > 0 && (isAlone || SCRATCH_BYTES.isExceededBy(at + bytes.length))) at = this.writeScratch(client, at);
-      if (isAlone) this.sender.write(client, bytes, 0, bytes.length);
+      if (isAlone) this.sender.write(client, bytes, 0, bytes.length, true);
       else at = copyBytes((this.scratch ??= workBuffer(SCRATCH_BYTES.value)), at, bytes, 0, bytes.length);
     }
     if (at > 0) this.writeScratch(client, at);

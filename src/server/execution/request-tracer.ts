@@ -61,7 +61,7 @@ export class RequestTracer {
     }
     const { tickBeganAt } = this.meters.sla;
     const trace = this.pool.take() ?? new RequestTrace();
-    const arrivedAt = client.input.buffer === null ? tickBeganAt : client.input.keptAt;
+    const arrivedAt = client.input.buffer === null ? tickBeganAt : client.input.arrivals!.current;
     trace.begin(client, command.fullName, arrivedAt, keyed, command.onlyKey || table.firstKeyPosition(keyed));
     trace.spentUntil('input', tickBeganAt);
     trace.replyAt = replyAt;

@@ -118,7 +118,7 @@ export class Suspension {
     if (command.since > 0) this.executor.server.sla.onLateReply(command.since);
     if (client.origin === 'connection') {
       // The commands behind a wait that the client has asked for are not slow because of it.
-      if (suspension.trace === null) client.input.keptAt = this.executor.server.sla.now();
+      if (suspension.trace === null) client.input.arrivals?.restart(this.executor.server.sla.now());
       this.executor.output.tracer.onEnded(client);
     }
     this.executor.output.onResumed(client);

@@ -1,9 +1,11 @@
 // @isolation simulated
 /** The log of slow requests names each kind of wait, and leaves out the waits that a client has asked for. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MAX_SLOW_REQUESTS } from '../../../services/stats/slow-requests.ts';
 import { type ClusterOptions, type Machine, SimCluster } from '../../cluster.ts';
+import { ClientScene } from '../../scenes/client-scene.ts';
 
 const TIMEOUT_MS = 5000;
 const DELAY_MS = 250;
@@ -107,6 +109,21 @@ test('a wait for the journal, a pause, a long script and the commands behind the
     assert.deepEqual(logOf(at).slice(1), ['incr n pause', 'get k input']);
     await s.send(at, 'EVAL local\tt=os.clock()while\tos.clock()-t<0.2\tdo\tend 0');
     assert.deepEqual(logOf(at).slice(3), ['eval null command']);
+  });
+});
+
+test('each request behind a waiting command counts from its own arrival', () => {
+  const s = new ClientScene();
+  return s.play(async () => {
+    const program = await s.program();
+    await s.ask(s.home, ['CLIENT', 'PAUSE', '300', 'WRITE']);
+    const replies = [program.send('SET k v')];
+    for (const key of ['early', 'middle', 'late']) {
+      replies.push(program.send(`GET ${key}`));
+      await s.time.sleep(125);
+    }
+    await Promise.all(replies);
+    assert.deepEqual(logOf(s.home), ['set k pause', 'get early input', 'get middle input']);
   });
 });
 
