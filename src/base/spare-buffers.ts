@@ -23,6 +23,7 @@ const bySize = new Map<number, { readonly buffers: Buffer[]; idleTrims: number }
 /** All buffers that the pool has made. A buffer keeps its entry, because changing a weak map at each use is slow. */
 const made = new WeakMap<Buffer, { isLent: boolean }>();
 let spareBytes = 0;
+export const bytesInPool = () => spareBytes;
 
 /** Rounds up to one of at least four sizes between two powers of two, so that at most a fifth of a buffer is unused. */
 function sizeFor(bytes: number): number {

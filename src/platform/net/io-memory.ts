@@ -3,7 +3,9 @@
  * would let hundreds of megabytes of these pile up, above all when stalled clients are closed. Its heap is small, so a
  * collection is short. `background/reclaimer` does the same for the main thread.
  */
+
 import { getHeapStatistics } from 'node:v8';
+import { bytesInPool } from '../../base/spare-buffers.ts';
 
 /** The thread collects when this many bytes may be dead, or as many as its objects take if that is more. */
 const MAX_SURPLUS_BYTES = 16 * 1024 * 1024;
@@ -12,7 +14,7 @@ const LOOK_BYTES = 8 * 1024 * 1024;
 
 export class ThreadMemory {
   private copiedBytes = 0;
-  /** The least bytes of buffers beyond the pending output, since the last collection. */
+  /** The least bytes of buffers beyond the pool and the pending output, since the last collection. */
   private lowestOverhead = Number.POSITIVE_INFINITY;
   private readonly pendingBytes: () => number;
 
@@ -30,7 +32,7 @@ export class ThreadMemory {
   collectIfWorthwhile(): number {
     const { used_heap_size: objectBytes, external_memory: bufferBytes } = getHeapStatistics();
     // Output that many clients share is pending many times.
-    const overhead = Math.max(0, bufferBytes - this.pendingBytes());
+    const overhead = Math.max(0, bufferBytes - bytesInPool() - this.pendingBytes());
     this.copiedBytes = 0;
     this.lowestOverhead = Math.min(this.lowestOverhead, overhead);
     if (overhead - this.lowestOverhead >= Math.max(MAX_SURPLUS_BYTES, objectBytes)) {

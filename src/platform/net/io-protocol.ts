@@ -36,6 +36,9 @@ export const TLS_FAILED = 17;
 /** Asks the I/O thread to poll its sockets, and comes back behind the events that this has given. */
 export const BARRIER = 18;
 
+/** Says that the next `DATA` events are the pieces of one write, whose u32 length is the event's bytes. */
+export const LONG_WRITE = 19;
+
 export const READ_STEP_BYTES = 128 * 1024;
 /** The most sockets of one thread. The memory of their counters is only reserved until it is used. */
 export const MAX_SOCKETS = 2 ** 20;

@@ -17,6 +17,7 @@ import { ThreadMemory } from './io-memory.ts';
 import * as io from './io-protocol.ts';
 import { MAX_EVENT_BYTES, NO_BYTES, RingReader, RingWriter } from './io-ring.ts';
 import { type SocketConnection, whenSocketsAreTried } from './socket-connection.ts';
+import { LARGE_CHUNK_BYTES } from './write-backlog.ts';
 
 /** The thread looks for orders at this interval in ms while it waits for the main thread. */
 const POLL_MS = 1;
@@ -26,6 +27,8 @@ const UPKEEP_MS = 500;
 const BARRIER_TURNS = 3;
 /** Shorter output is copied into Node's pool of small buffers. */
 const POOLED_BYTES = 4096;
+/** A socket that never drains keeps this many buffers from the garbage collector. */
+const MAX_LENT = 2;
 
 const data: io.IoThreadData = workerData;
 const events = new RingWriter(data.events);
@@ -55,8 +58,10 @@ function flush(): void {
 class ClientSocket implements ConnectionHandler {
   private readonly id: number;
   readonly connection: SocketConnection;
-  /** The pooled buffer that the socket still writes from. */
-  private lent: Buffer | null = null;
+  /** The pooled buffers that the socket still writes from. */
+  private readonly lent: Buffer[] = [];
+  /** The copy of a long write whose pieces are arriving. One write of it costs far less than one for each piece. */
+  private long: { buf: Buffer; filled: number; length: number } | null = null;
   private written = 0;
   private isWatched = false;
   private isPaused = false;
@@ -97,8 +102,7 @@ class ClientSocket implements ConnectionHandler {
   }
 
   onDrain(): void {
-    if (this.lent !== null) recycleBuffer(this.lent);
-    this.lent = null;
+    if (this.lent.length > 0) for (const buf of this.lent.splice(0)) recycleBuffer(buf);
     if (this.isWatched) tell(io.DRAINED, this.id);
     this.isWatched = false;
   }
@@ -113,6 +117,7 @@ class ClientSocket implements ConnectionHandler {
   obey(kind: number, buf: Buffer, start: number, end: number): void {
     const { connection } = this;
     if (kind === io.DATA) this.writeCopy(buf, start, end);
+    else if (kind === io.LONG_WRITE) this.beginLong(u32At(buf, start));
     else if (kind === io.WRITE_SHARED) {
       const bytes = sharedBuffers[u32At(buf, start)];
       this.write(bytes, 0, bytes.length);
@@ -130,20 +135,36 @@ class ClientSocket implements ConnectionHandler {
     }
   }
 
+  private beginLong(length: number): void {
+    if (!this.connection.isBackedUp || length >= LARGE_CHUNK_BYTES)
+      this.long = { buf: takeBuffer(length), filled: 0, length };
+  }
+
   /** Writes bytes of the ring, to which no socket may refer afterwards. */
   private writeCopy(buf: Buffer, start: number, end: number): void {
+    const { long } = this;
     const length = end - start;
-    memory.onCopied(length);
-    if (this.connection.isBackedUp) {
+    if (long !== null) {
+      long.filled = copyBytes(long.buf, long.filled, buf, start, end);
+      if (long.filled < long.length) return;
+      this.long = null;
+      this.writePooled(long.buf, long.length);
+    } else if (this.connection.isBackedUp) {
       const isCopied = this.write(buf, start, end);
       assert(isCopied, 'a backlog copies what is a small part of the ring');
-      return;
+    } else if (length < POOLED_BYTES) {
+      const copy = Buffer.allocUnsafe(length);
+      this.write(copy, 0, copyBytes(copy, 0, buf, start, end));
+    } else {
+      const copy = takeBuffer(length);
+      this.writePooled(copy, copyBytes(copy, 0, buf, start, end));
     }
-    const copy = length < POOLED_BYTES ? Buffer.allocUnsafe(length) : takeBuffer(length);
-    const isFree = this.write(copy, 0, copyBytes(copy, 0, buf, start, end));
-    if (length < POOLED_BYTES) return;
-    if (isFree) recycleBuffer(copy);
-    else this.lent = copy;
+    memory.onCopied(long?.length ?? length);
+  }
+
+  private writePooled(buf: Buffer, length: number): void {
+    if (this.write(buf, 0, length)) recycleBuffer(buf);
+    else if (this.lent.length < MAX_LENT) this.lent.push(buf);
   }
 
   private write(buf: Buffer, start: number, end: number): boolean {

@@ -24,6 +24,7 @@ const EXTENSION = path.extname(import.meta.filename);
 /** The main thread stops waiting for a thread that has taken no order for this many ms, because it may have died. */
 const STUCK_MS = 1000;
 const RETRY_MS = 10;
+const NUMBER = Buffer.alloc(Uint32Array.BYTES_PER_ELEMENT);
 
 /** A listener whose sockets may go to I/O threads. */
 export interface SharedListener {
@@ -53,7 +54,7 @@ export class IoWorker implements Carrier {
    * thread.
    */
   private readonly written = new Set<Buffer>();
-  private readonly shared = new Map<Buffer, { start: number; end: number; index: Buffer }>();
+  private readonly shared = new Map<Buffer, { start: number; end: number; index: number }>();
   private readonly barriers: (() => void)[] = [];
   private sharedCount = 0;
   private isFlushDue = false;
@@ -194,6 +195,11 @@ export class IoWorker implements Carrier {
     return new Promise((pass) => this.barriers.push(pass));
   }
 
+  private orderWith(kind: number, id: number, number: number): void {
+    putU32(NUMBER, 0, number);
+    this.order(kind, id, NUMBER);
+  }
+
   private post(id: number, parcel: io.Parcel, ...transferred: Transferable[]): void {
     this.parcels.port1.postMessage(parcel, transferred);
     this.order(io.PARCEL, id);
@@ -207,6 +213,7 @@ export class IoWorker implements Carrier {
       }
       this.written.add(buf);
     }
+    if (end - start > MAX_EVENT_BYTES) this.orderWith(io.LONG_WRITE, id, end - start);
     for (; end - start > MAX_EVENT_BYTES; start += MAX_EVENT_BYTES) {
       this.order(io.DATA, id, buf, start, start + MAX_EVENT_BYTES);
       this.orders.publish();
@@ -221,13 +228,12 @@ export class IoWorker implements Carrier {
   private writeShared(id: number, buf: Buffer, start: number, end: number): void {
     let copy = this.shared.get(buf);
     if (copy?.start !== start || copy.end !== end) {
-      copy = { start, end, index: Buffer.alloc(Uint32Array.BYTES_PER_ELEMENT) };
-      putU32(copy.index, 0, this.sharedCount++);
+      copy = { start, end, index: this.sharedCount++ };
       this.shared.set(buf, copy);
       const { buffer: bytes } = new Uint8Array(buf.subarray(start, end));
       this.post(0, { kind: 'shared', bytes }, bytes);
     }
-    this.order(io.WRITE_SHARED, id, copy.index);
+    this.orderWith(io.WRITE_SHARED, id, copy.index);
   }
 
   private readonly flush = (): void => {

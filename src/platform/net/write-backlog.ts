@@ -12,7 +12,7 @@ const CHUNK_BYTES = 16 * 1024;
  * Once this many bytes have been copied in a row, chunks have that size. `malloc` gives such a block a mapping of its own,
  * so the memory of a long backlog goes back to the system (`platform/os/allocator.ts`).
  */
-const LARGE_CHUNK_BYTES = 768 * 1024;
+export const LARGE_CHUNK_BYTES = 768 * 1024;
 /** At most this many sent chunks wait for their return to the pool. */
 const MAX_SENT_CHUNKS = 64;
 
