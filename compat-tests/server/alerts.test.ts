@@ -331,9 +331,18 @@ const TROUBLES: readonly Trouble[] = [
     async cause() {
       const { node } = await single();
       const calm = await lookUntil(node, 'gramme_main_thread_busy_ratio', (share) => share < 0.8);
-      const spin = async () =>
-        void (await node.call('EVAL', 'local from = os.clock() while os.clock() - from < 1 do end', 0));
-      return { calm, troubled: [await lookUntil(node, 'gramme_main_thread_busy_ratio', (share) => share > 0.8, spin)] };
+      let isOver = false;
+      const spin = async () => {
+        while (!isOver) await node.call('EVAL', 'local from = os.clock() while os.clock() - from < 0.1 do end', 0);
+      };
+      // Further scripts wait in the socket while one runs, so the thread has no pause.
+      const spinning = Promise.all([spin(), spin(), spin()]);
+      try {
+        return { calm, troubled: [await lookUntil(node, 'gramme_main_thread_busy_ratio', (share) => share > 0.8)] };
+      } finally {
+        isOver = true;
+        await spinning;
+      }
     },
   },
   {
