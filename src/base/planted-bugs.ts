@@ -124,6 +124,10 @@ export const breaks = {
   ignoresLaterWrite: false,
   /** The replay for a subscriber that has moved leaves out the messages of one node. */
   replaysTooFew: false,
+  /** A node that reaches no peer confirms a message that only it has. */
+  confirmsLoneMessage: false,
+  /** A node stops waiting for a member without asking its other peers to pass its messages on. */
+  skipsMemberSilently: false,
   /** An append that must be synced resolves when the operating system has its record. */
   repliesBeforeSync: false,
   /** A single server replies to a write before the operating system has it. */

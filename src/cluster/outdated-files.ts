@@ -20,6 +20,7 @@ import type { Contact } from './contact.ts';
 import type { ClusterEvents } from './events/cluster-events.ts';
 import type { MessageHandlers } from './events/message-handlers.ts';
 import type { OtherSites } from './events/other-sites.ts';
+import { PeerFact } from './events/peer-fact.ts';
 import type { Membership } from './membership/membership.ts';
 import type { Ring } from './membership/ring-state.ts';
 import type { AntiEntropy } from './repair/anti-entropy.ts';
@@ -54,6 +55,7 @@ export class OutdatedFiles {
   private saveAt = Number.POSITIVE_INFINITY;
   private timer: Timer | null = null;
   private failedSaves = 0;
+  private readonly fact: PeerFact<typeof WATERMARKS.payload>;
   private readonly cluster: ClusterView;
   private readonly deps: ClusterDeps;
 
@@ -62,8 +64,16 @@ export class OutdatedFiles {
     this.deps = deps;
     const { clusterId, demands } = deps.store.identity;
     this.demands = new Map(demands?.clusterId === clusterId ? demands.stamps : []);
-    cluster.messages.on(WATERMARKS, (_, demands, link) => this.onDemands(new Map(demands), link));
-    cluster.events.linkUp.add(({ link }) => send(link, this.demands));
+    this.fact = new PeerFact(
+      { messages: cluster.messages, type: WATERMARKS },
+      {
+        peers: () => [...cluster.peers.byId.values(), ...cluster.otherSites.voters().map(({ peer }) => peer)],
+        own: () => (this.demands.size > 0 ? this.demands : undefined),
+        onHeard: (_, demands, link) => this.onDemands(new Map(demands), link),
+        isMerged: true,
+      },
+    );
+    cluster.events.linkUp.add((peer) => this.fact.onLinkUp(peer));
   }
 
   /** Begins a save that is due, and no further one. */
@@ -100,7 +110,7 @@ export class OutdatedFiles {
   }
 
   private save(): void {
-    const { contact, repair, hints, membership, peers, otherSites, self } = this.cluster;
+    const { contact, repair, hints, membership, self } = this.cluster;
     const { store, clock } = this.deps;
     const { allowedAgeMs } = this;
     this.timer?.cancel();
@@ -116,8 +126,7 @@ export class OutdatedFiles {
       const demand = Math.min(watermark, Math.floor(clock.now() - allowedAgeMs + SAVE_MS));
       await store.changeIdentity({ stamp: watermark, demands });
       this.demands.set(self, Math.max(demand, this.demands.get(self) ?? 0));
-      const all = [...peers.byId.values(), ...otherSites.voters().map(({ peer }) => peer)];
-      for (const { link } of all) send(link, [[self, demand]]);
+      void this.fact.tell([[self, demand]]);
     };
     membership.storage.queue('the identity', () =>
       write().catch((error) => {
@@ -139,7 +148,7 @@ export class OutdatedFiles {
       this.saveBy(0);
     }
     if (!this.isOutdated(link.nodeId, link.hello.standing!.watermark)) return true;
-    send(link, this.demands);
+    sendMessage(link, WATERMARKS, this.demands);
     return false;
   }
 
@@ -165,9 +174,4 @@ export class OutdatedFiles {
     // If the watermark has risen during the handshake, the peer has refused good files, and a new link mends that.
     if ((demands.get(this.cluster.self) ?? 0) > link.own.standing!.watermark) link.destroy();
   }
-}
-
-function send(link: Link | null, demands: Demands): void {
-  const list = [...demands];
-  if (list.length > 0) sendMessage(link, WATERMARKS, list);
 }

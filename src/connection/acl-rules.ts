@@ -157,6 +157,13 @@ export class Selector {
     return false;
   }
 
+  /** Returns the patterns of the channels whose messages the selector can get, with `*` for all. */
+  audibleChannels(): string[] {
+    const ids = ['subscribe', 'psubscribe'].map((name) => this.catalogue.command(name)!.id);
+    if (!this.allCommands && !ids.some((id) => this.commands[id] === 1 || this.firstArguments.has(id))) return [];
+    return this.allChannels ? ['*'] : [...this.channels];
+  }
+
   // ------------------------------------------------------------------ rules
 
   /** Applies one rule. Throws `BadRule` if it is invalid. */

@@ -58,6 +58,10 @@ export class ReplyPlaceholder {
   /** The stamp of the command, if it belongs to a session. `isWithheld` is true while its error waits. */
   stamp: Stamp | null = null;
   isWithheld = false;
+  /** The number of replies in the tick's output that it stands for (`Output.enclose`). It is 0 if it is filled later. */
+  enclosed = 0;
+  /** True if each of its replies leaves as `INDOUBT`, because no second node has a message of its command. */
+  isInDoubt = false;
   trace: RequestTrace | null = null;
 
   constructor(client: Client) {
@@ -202,7 +206,7 @@ export class ClientOutput {
   /** The bytes of the complete replies that wait in the queue, without those that clients share. */
   queuedBytes = 0;
   /** The final output that has left the queue, and the gates that hold it, in order. Null if there is no gate. */
-  gated: (Buffer | OutputGate)[] | null = null;
+  gated: (Buffer | ReplyPlaceholder | OutputGate)[] | null = null;
   /** The gate that was last put before this output, or null. */
   lastGate: OutputGate | null = null;
   /** The messages that must follow the reply of a suspended transaction, because it has subscribed. */

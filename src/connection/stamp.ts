@@ -69,8 +69,11 @@ export class Stamp {
   isCovered: boolean;
   /** True for one part of a command that was split by key. The reply of a part is not that of the command. */
   isPart = false;
-  /** The state of the command's note, which it needs for an effect that no write shows (`server/sessions/notes`). */
-  note: 'none' | 'needed' | 'made' = 'none';
+  /**
+   * The command's note, which it needs for an effect that no write shows (`server/sessions/notes`). One is `made` before
+   * the command runs, and one `with reply` after its latest run.
+   */
+  note: 'none' | 'made' | 'with reply' = 'none';
   /** True once an error of the command has been withheld (`server/sessions/withheld-errors`). */
   wasWithheld = false;
   /** The number of messages that the command has published. */

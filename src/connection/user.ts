@@ -1,6 +1,8 @@
 /** One ACL user, with its passwords and permissions, and the rules that change them. `users.ts` keeps all users. */
+
 import { hash, timingSafeEqual } from 'node:crypto';
 import { BadRule, type Selector } from './acl-rules.ts';
+import { ChannelGrants } from './channel-grants.ts';
 
 /** A user's permissions. An action is allowed if at least one selector allows it. */
 export interface Rights {
@@ -33,6 +35,7 @@ export class User implements Rights {
   passwords: string[] = [];
   /** The root selector, followed by the selectors that were given in parentheses. */
   selectors: Selector[];
+  readonly channelGrants = new ChannelGrants();
   private readonly empty: () => Selector;
   private text: string | null = null;
   private encoded: string | null = null;
@@ -52,6 +55,11 @@ export class User implements Rights {
     this.passwords = [...other.passwords];
     this.selectors = other.selectors.map((selector) => selector.copy());
     this.text = this.encoded = null;
+  }
+
+  /** Notes the present rights to channels, as of a monotonic time in ms. */
+  noteGrants(now: number): void {
+    this.channelGrants.update(this.isOn ? this.selectors.flatMap((selector) => selector.audibleChannels()) : [], now);
   }
 
   /** True if the user is enabled and needs no password. */

@@ -50,6 +50,8 @@ export class Users {
   /** Connected clients, and a function to close one; set by the server. */
   clients: ReadonlyMap<number, Client> = new Map();
   close: (client: Client) => void = () => {};
+  /** Returns the monotonic time in ms; set by the server. The configured users have always had their rights. */
+  monotonic = () => Number.NEGATIVE_INFINITY;
   /** The user of clients that have not logged in. */
   readonly default: User;
   /** The lines of `aclfile` as it was last read or written, each as a user's name followed by its rules. */
@@ -68,6 +70,7 @@ export class Users {
     this.catalogue = catalogue;
     this.log = log;
     this.default = this.usualDefault();
+    this.default.noteGrants(this.monotonic());
     this.byName.set(DEFAULT, this.default);
     this.loadConfigured();
     this.warnOfContradictions();
@@ -209,9 +212,13 @@ export class Users {
       if (typo !== null) this.log.warn({ user: draft.name, rule: typo }, 'an ACL rule names no command: correct it');
     const user = this.byName.get(draft.name);
     if (user !== this.default) this.budget.add(draft.bytes - (user?.bytes ?? 0));
-    if (user === undefined) this.byName.set(draft.name, draft);
+    if (user === undefined) {
+      draft.noteGrants(this.monotonic());
+      this.byName.set(draft.name, draft);
+    }
     if (user === undefined || user.describe() === draft.describe()) return;
     user.copyFrom(draft);
+    user.noteGrants(this.monotonic());
     this.closeListeners(user);
     this.updateAllRights();
   }

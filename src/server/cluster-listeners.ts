@@ -20,7 +20,11 @@ export function listenToCluster(
   const { invalidation } = server.tracking;
   const scripts = server.scripts.exchange!;
   status.conditions.push(() => (scripts.isCatchingUp ? 'it fetches the loaded scripts' : null));
-  events.linkUp.add((peer) => scripts.offers.onLinkUp(peer));
+  events.linkUp.add(
+    (peer) => server.channels.onLinkUp(peer),
+    (peer) => server.endpoints.announced!.onLinkUp(peer),
+    (peer) => scripts.offers.onLinkUp(peer),
+  );
   events.linkDown.add((peer) => scripts.offers.onLinkDown(peer));
   events.reminderDue.add(
     (peer) => server.searches.definitions.map.remindPeer(peer),
@@ -30,10 +34,8 @@ export function listenToCluster(
     (peer) => server.allKeys.scanOwners?.met(peer),
   );
   events.peerBack.add(
-    (peer) => server.channels.onPeerBack(peer),
     (peer) => invalidation.onPeerBack(peer),
     (peer) => server.sharedSettings!.onPeerBack(peer),
-    (peer) => server.endpoints.announceTo(peer),
   );
   events.peerLost.add(
     (peer) => invalidation.onPeerLost(peer),

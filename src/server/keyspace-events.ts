@@ -5,6 +5,7 @@
 
 import { EVENT_CLASSES } from '../config/value-forms.ts';
 import { CHANNEL } from '../connection/subscriptions.ts';
+import { EVENT_CHANNELS } from '../services/pubsub/unkept-channels.ts';
 import type { Dispatch } from './execution/dispatch.ts';
 
 /** Prefixes a name with its length. Names may contain any byte, so a separator alone could not delimit them. */
@@ -25,19 +26,19 @@ export function publishKeyspaceEvents(dispatch: Dispatch, letters: string): void
     return;
   }
   const publish = (channel: string, message: string) => {
-    if (server.config.get('notify-keyspace-scope') === 'node') server.channels.publishLocally(channel, message);
-    else server.channels.notify(CHANNEL, channel, message);
+    if (server.config.get('notify-keyspace-scope') === 'node') server.channels.outbox.publishLocally(channel, message);
+    else server.channels.outbox.notify(CHANNEL, channel, message);
   };
 
   function publishFields(db: number, event: string, key: string, fields: readonly string[]): void {
     const list = fields.map(withLength).join();
-    if (chosen.has('S')) publish(`__subkeyspace@${db}__:${key}`, `${event}|${list}`);
-    if (chosen.has('T')) publish(`__subkeyevent@${db}__:${event}`, `${withLength(key)}|${list}`);
+    if (chosen.has('S')) publish(`${EVENT_CHANNELS.S}${db}__:${key}`, `${event}|${list}`);
+    if (chosen.has('T')) publish(`${EVENT_CHANNELS.T}${db}__:${event}`, `${withLength(key)}|${list}`);
     // Subscribers take the first line break in the channel's name as the end of the key, so keys that contain a line
     // break are skipped.
     if (chosen.has('I') && !key.includes('\n'))
-      for (const field of fields) publish(`__subkeyspaceitem@${db}__:${key}\n${field}`, event);
-    if (chosen.has('V')) publish(`__subkeyspaceevent@${db}__:${event}|${key}`, list);
+      for (const field of fields) publish(`${EVENT_CHANNELS.I}${db}__:${key}\n${field}`, event);
+    if (chosen.has('V')) publish(`${EVENT_CHANNELS.V}${db}__:${event}|${key}`, list);
   }
 
   listener.notify = (database, event, key, kind, fields) => {
@@ -47,8 +48,8 @@ export function publishKeyspaceEvents(dispatch: Dispatch, letters: string): void
     if (!wantsKeys && fields === undefined) return;
     const db = keys.databasesByNumber.indexOf(database);
     const send = () => {
-      if (chosen.has('K')) publish(`__keyspace@${db}__:${key}`, event);
-      if (chosen.has('E')) publish(`__keyevent@${db}__:${event}`, key);
+      if (chosen.has('K')) publish(`${EVENT_CHANNELS.K}${db}__:${key}`, event);
+      if (chosen.has('E')) publish(`${EVENT_CHANNELS.E}${db}__:${event}`, key);
       if (fields !== undefined) publishFields(db, event, key, fields);
     };
     if (listener.removalEffects === null) dispatch.effect(send);

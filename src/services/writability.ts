@@ -31,5 +31,7 @@ function whyNoWrites({ store, routing, keys }: Server): string | null {
   if (cluster === undefined) return null;
   if (cluster.readiness.node() === 'starved') return 'it stalls again and again';
   if (cluster.readiness.node() === 'overdue') return 'it fetches its partitions again';
-  return lacksPeersForWrites(cluster, keys.groups) ? 'it reaches too few of its peers to accept any write' : null;
+  if (lacksPeersForWrites(cluster, keys.groups)) return 'it reaches too few of its peers to accept any write';
+  // Both ends of one dead link are equally well off. A node with several must pass some keys on (`Routes`).
+  return cluster.deadLinks.count > 1 ? 'its links to several members are down' : null;
 }

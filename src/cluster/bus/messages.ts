@@ -12,7 +12,7 @@
  *     cluster/replication/state-transfer      STATES, STATES_TAKEN
  *     cluster/bus/rpc                         CALL, ANSWER
  *     cluster/leases/protocol                 ASK_LEASE, LEASE_GRANTED, PIN, PINNED, RETURN
- *     services/pubsub/pubsub                  PUBLISHED
+ *     services/pubsub/outbox                  PUBLISHED
  *     services/pubsub/invalidation            CHANGED
  *     cluster/consensus/encoding              GROUP
  *     services/pubsub/message-relay           MESSAGES
@@ -266,7 +266,7 @@ export const ASK_DELIVERED = message(65, struct({ id: u53, connections: rest(var
 export const DELIVERED = message(66, u53);
 /** Carries Pub/Sub messages that the sender has published, which every node of its site keeps for a while. */
 export const MESSAGES = 67;
-/** Tells up to which number the sender has the messages of each node. */
+/** Tells up to which number the sender has the messages of each node: all on a new link, and then those that change. */
 export const MESSAGES_HELD = message(68, rest(pair(str, u53)));
 /**
  * Asks for the messages of one node beyond a number, also for its future ones. Without the number, the sender wants no
@@ -280,6 +280,8 @@ export const READ_LEASE = message(72, struct({ serial: u53, ticket: leaseTicket 
 /** Asks the lead to stop relying on the sender's grant. READ_LEASE_REVOKED is the response. */
 export const REVOKE_READ_LEASE = message(73, u53);
 export const READ_LEASE_REVOKED = message(74, u53);
+/** Lists the members that the sender's messages may not reach, so that the receiver passes them on as OLD_MESSAGES. */
+export const PASS_ON = message(75, list(str));
 
 /**
  * Returns true if a message of this kind makes its sender depend on the receiver for a while, so that the receiver
@@ -300,7 +302,7 @@ export function wakes(kind: number): boolean {
 const IS_UPKEEP = new Uint8Array(256);
 for (const kind of [CALL, ANSWER]) IS_UPKEEP[kind] = 1;
 for (const { kind } of [PING, PONG, ROLL_CALL, GOSSIP, RING, RING_NAME, CONFIRM]) IS_UPKEEP[kind] = 1;
-for (const { kind } of [LAGGING, LEADS, MESSAGES_HELD, FLOORS, WATERMARKS]) IS_UPKEEP[kind] = 1;
+for (const { kind } of [LAGGING, LEADS, MESSAGES_HELD, PASS_ON, FLOORS, WATERMARKS]) IS_UPKEEP[kind] = 1;
 
 /**
  * Maps a message kind to its *lane*, a set of kinds that are delivered in order. A lane is identified by one of its
@@ -320,6 +322,7 @@ const LANES: ReadonlyMap<number, number> = new Map([
   [MESSAGES, REPLICATE],
   [MESSAGES_HELD.kind, REPLICATE],
   [OLD_MESSAGES.kind, REPLICATE],
+  [PASS_ON.kind, REPLICATE],
   [ASK_DELIVERED.kind, REPLICATE],
   // A grantor must have the lead's earlier writes, and a revocation must not overtake the grant that it ends.
   [ASK_READ_LEASE.kind, REPLICATE],

@@ -17,6 +17,7 @@ import {
   rest,
   str,
   struct,
+  tail,
   u8,
   u32,
   u53,
@@ -47,6 +48,7 @@ function relayedRpc<Q extends Codec, A extends Codec>(kind: number, question: Q,
 export const loadIdList = list(pair(u53, u53), { count: u53 });
 export const tombstones = rest(struct({ db: database, key: str, hash: u53 }));
 const script = struct({ source: blob, loadIds: loadIdList });
+const subscriberCounts = list(pair(str, varint));
 const sentinelState = struct({ port: varint, isFit: bool, choice: struct({ epoch: varint, master: str }) });
 /** The position that a scan has reached, or null at the end of the keys. */
 const scanPosition: Codec<number | null> = {
@@ -104,7 +106,11 @@ export const ASK_PARTS_HELD = rpc(20, byHand, byHand);
 /** Asks which of the listed keys the receiver has on disk (`cluster/repair/stray-handoff`). */
 export const ASK_KEYS_HELD = rpc(21, byHand, byHand);
 /** Reports the sender's numbers of Pub/Sub subscribers (`services/pubsub/count-exchange`). */
-export const TELL_SUBSCRIBERS = rpc(23, byHand, nothing);
+export const TELL_SUBSCRIBERS = rpc(
+  23,
+  struct({ isWhole: bool, channels: subscriberCounts, patterns: subscriberCounts, shards: subscriberCounts }),
+  nothing,
+);
 /** Sends a script that the receiver may need later (`services/scripting/script-exchange`). */
 export const TELL_SCRIPT = rpc(24, struct({ isLoaded: bool, script }), nothing);
 /** Asks for the source of a script by its SHA-1. */
@@ -242,8 +248,11 @@ export const ASK_OUTCOMES = relayedRpc(
 );
 /** Asks which of the sender's sessions the receiver has fenced (`server/sessions/validation`). */
 export const ASK_VALIDATION = rpc(81, u32, struct({ owners: u32, completeForMs: f64, fenced: rest(u32) }));
-/** Records that a session's command is about to have an effect that no write shows (`server/sessions/notes`). */
-export const TELL_BEGUN = rpc(82, struct({ tag: u32, serial: u32, sequence: u53 }), nothing);
+/**
+ * Records that a session's command is about to have an effect that no write shows (`server/sessions/notes`). 0.11.0
+ * ignores the reply.
+ */
+export const TELL_BEGUN = rpc(82, struct({ tag: u32, serial: u32, sequence: u53, reply: tail }), nothing);
 /** Asks a replica to complete the writes that it has from a lost coordinator (`server/forwarding/completion`). */
 export const ASK_COMPLETION = relayedRpc(
   83,

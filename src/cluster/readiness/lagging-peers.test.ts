@@ -1,11 +1,13 @@
 // @isolation simulated @quick
 /** A node counts as behind while any other node keeps many hints for it, until these are few. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ByteReader } from '../../base/bytes.ts';
+import { QuietLog } from '../../sim/world/quiet-log.ts';
 import type { Link } from '../bus/link.ts';
 import { LAGGING } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
+import { MessageHandlers } from '../events/message-handlers.ts';
 import { type AvoidReason, LaggingPeers } from './lagging-peers.ts';
 
 /** Nodes `a` and `b`, linked to each other; `a` keeps hints. */
@@ -19,19 +21,21 @@ function pair(isStarting = () => false) {
       localReasonsToAvoid: () => new Map<string, AvoidReason>(other === 'b' && isStarting() ? [['a', 'starting']] : []),
       invalidateRoutes: () => peers.epoch++,
     };
+    const messages = new MessageHandlers(new QuietLog());
     const laggingPeers = new LaggingPeers({
       peers: peers as unknown as Peers,
+      messages,
       hints: { byOwner: () => byOwner },
       readiness,
     });
-    return { peer, peers, laggingPeers };
+    return { peer, peers, messages, laggingPeers };
   };
   const a = make('b', hints);
   const b = make('a', new Map());
   a.peer.link = {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
       assert.equal(kind, LAGGING.kind);
-      b.laggingPeers.onReport(b.peer, LAGGING.payload.read(new ByteReader(buf, start, end)));
+      b.messages.dispatch(b.peer, b.peer.link!, kind, Buffer.from(buf), start, end);
       return true;
     },
   } as unknown as Link;

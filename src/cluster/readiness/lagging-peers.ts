@@ -9,9 +9,12 @@
  * While any healthy node reports a node, other replicas coordinate that node's keys if they can
  * (`cluster/replication/routes`).
  */
+
 import { tunable } from '../../base/tunable.ts';
-import { LAGGING, sendMessage } from '../bus/messages.ts';
+import { LAGGING } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
+import type { MessageHandlers } from '../events/message-handlers.ts';
+import { PeerFact } from '../events/peer-fact.ts';
 
 /**
  * Why a node should not coordinate.
@@ -26,6 +29,7 @@ export type AvoidReason = 'many-hints' | 'starting' | 'stopping' | 'slow-disk' |
 
 interface Deps {
   peers: Peers;
+  messages: Pick<MessageHandlers, 'on'>;
   hints: { byOwner(): Iterable<[owner: string, count: number]> };
   readiness: { localReasonsToAvoid(): Map<string, AvoidReason>; invalidateRoutes(): void };
 }
@@ -38,23 +42,39 @@ export class LaggingPeers {
   private readonly deps: Deps;
   /** The nodes that this node reports, each with the reason that applied when the report was made. */
   private ownReport: ReadonlyMap<string, AvoidReason> = new Map();
-  /** The nodes that each peer reports, by the id of the reporting peer. */
-  private readonly peerReports = new Map<string, ReadonlySet<string>>();
+  private readonly reports: PeerFact<typeof LAGGING.payload>;
 
   constructor(deps: Deps) {
     this.deps = deps;
+    this.reports = new PeerFact(
+      { messages: deps.messages, type: LAGGING },
+      {
+        peers: () => deps.peers.byId.values(),
+        own: () => (this.ownReport.size > 0 ? [...this.ownReport.keys()] : undefined),
+        onHeard: (peer, ids) => {
+          if (ids.length === 0) this.reports.forget(peer);
+          deps.readiness.invalidateRoutes();
+        },
+      },
+    );
   }
 
   /** Returns true if this node or a healthy peer reports the node. */
   has(id: string): boolean {
     if (this.ownReport.has(id)) return true;
-    // An unreachable peer cannot retract its report, so that report is ignored.
-    for (const [reporter, ids] of this.peerReports) if (ids.has(id) && this.deps.peers.isHealthy(reporter)) return true;
+    for (const reporter of this.reports.heard.keys()) if (this.isReportedBy(reporter, id)) return true;
     return false;
   }
 
+  /** Returns true if one node reports another. An unreachable peer can't retract its report, so that is ignored. */
+  isReportedBy(reporter: string, id: string): boolean {
+    const { peers } = this.deps;
+    if (reporter === peers.self) return this.ownReport.has(id);
+    return !!this.reports.heard.get(reporter)?.includes(id) && peers.isHealthy(reporter);
+  }
+
   get isEmpty(): boolean {
-    return this.ownReport.size === 0 && this.peerReports.size === 0;
+    return this.ownReport.size === 0 && this.reports.heard.size === 0;
   }
 
   /** Recomputes this node's report, and sends it to all peers if the set of nodes has changed. */
@@ -70,25 +90,15 @@ export class LaggingPeers {
     if (hasSameNodes) return;
     this.ownReport = report;
     readiness.invalidateRoutes();
-    for (const peer of this.deps.peers.byId.values()) this.sendReport(peer);
+    void this.reports.tell([...report.keys()]);
   }
 
   onLinkUp(peer: Peer): void {
     this.sweep();
-    if (this.ownReport.size > 0) this.sendReport(peer);
+    this.reports.onLinkUp(peer);
   }
 
   onLinkDown(peer: Peer): void {
-    if (this.peerReports.delete(peer.id)) this.deps.readiness.invalidateRoutes();
-  }
-
-  private sendReport(peer: Peer): void {
-    sendMessage(peer.link, LAGGING, [...this.ownReport.keys()]);
-  }
-
-  onReport(peer: Peer, ids: readonly string[]): void {
-    if (ids.length > 0) this.peerReports.set(peer.id, new Set(ids));
-    else this.peerReports.delete(peer.id);
-    this.deps.readiness.invalidateRoutes();
+    if (this.reports.forget(peer)) this.deps.readiness.invalidateRoutes();
   }
 }

@@ -4,9 +4,11 @@
  * A peer counts as stopping until its next link comes up, also after its process has ended. This node can therefore
  * tell a peer that was stopped from one that it has lost.
  */
+
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import { TELL_STOPPING } from '../bus/rpc-types.ts';
+import { PeerFact } from '../events/peer-fact.ts';
 
 interface ClusterView {
   readonly self: string;
@@ -18,38 +20,35 @@ interface ClusterView {
 const ANNOUNCE_TIMEOUT_MS = 500;
 
 export class StoppingNodes {
-  private readonly ids = new Set<string>();
+  private isStopping = false;
+  private readonly fact: PeerFact<typeof TELL_STOPPING.question>;
   private readonly cluster: ClusterView;
 
   constructor(cluster: ClusterView) {
     this.cluster = cluster;
-    cluster.rpc.on(TELL_STOPPING, (peer) => this.add(peer.id));
+    this.fact = new PeerFact(
+      { rpc: cluster.rpc, type: TELL_STOPPING, timeoutMs: ANNOUNCE_TIMEOUT_MS },
+      {
+        peers: () => cluster.peers.byId.values(),
+        own: () => (this.isStopping ? null : undefined),
+        onHeard: () => cluster.readiness.invalidateRoutes(),
+      },
+    );
   }
 
   has(id: string): boolean {
-    return this.ids.has(id);
+    return id === this.cluster.self ? this.isStopping : this.fact.heard.has(id);
   }
 
-  /** Announces that this node is stopping. Resolves when the healthy peers have responded or timed out. */
+  /** Announces that this node is stopping. A peer that misses the announcement takes the stop for a failure. */
   async announce(): Promise<void> {
-    const { self, peers } = this.cluster;
-    this.add(self);
-    const calls = [...peers.byId.values()].map((peer) => [peer.isHealthy, this.tell(peer)] as const);
-    await Promise.all(calls.map(([isAwaited, call]) => isAwaited && call));
+    this.isStopping = true;
+    this.cluster.readiness.invalidateRoutes();
+    await this.fact.tell(null);
   }
 
   onLinkUp(peer: Peer): void {
-    if (this.ids.delete(peer.id)) this.cluster.readiness.invalidateRoutes();
-    if (this.has(this.cluster.self)) void this.tell(peer);
-  }
-
-  private add(id: string): void {
-    this.ids.add(id);
-    this.cluster.readiness.invalidateRoutes();
-  }
-
-  /** A peer that misses the announcement takes the stop for a failure. */
-  private tell(peer: Peer): Promise<unknown> {
-    return this.cluster.rpc.call(peer, TELL_STOPPING, null, ANNOUNCE_TIMEOUT_MS).catch(() => {});
+    if (this.has(peer.id)) this.cluster.readiness.invalidateRoutes();
+    this.fact.onLinkUp(peer);
   }
 }

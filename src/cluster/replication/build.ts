@@ -6,7 +6,7 @@ import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { keyOfRecord } from '../../store/write/replica-check.ts';
-import { ACK, FETCH, FETCHED, LEADS, REPLICATE, REPLICATE_UNAWAITED, STATES, STATES_TAKEN } from '../bus/messages.ts';
+import { ACK, FETCH, FETCHED, REPLICATE, REPLICATE_UNAWAITED, STATES, STATES_TAKEN } from '../bus/messages.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import type { Tick } from '../events/cluster-events.ts';
@@ -80,7 +80,7 @@ export function buildReplication(deps: Deps) {
   const reads = new ReadCoordinator({ store, peers, ring, fetcher, stateTransfer, isLagging });
 
   const mustAgree = () => deps.otherSites().mayExist;
-  const singleCoordinator = new SingleCoordinator(ring, peers, options.wantsLead, deps.onCoordinatorsChange, mustAgree);
+  const singleCoordinator = new SingleCoordinator(deps, options.wantsLead, deps.onCoordinatorsChange, mustAgree);
   const routeDeps = { ...deps, journal: store.journal, self };
   const routes = new Routes(routeDeps);
   const sessionRoutes = new Routes({ ...routeDeps, options: { ...options, writeMin: () => 2 } });
@@ -130,7 +130,6 @@ export function buildReplication(deps: Deps) {
   messages.on(FETCHED, (peer, r) => fetcher.onFetched(peer, r));
   messages.onAsync(STATES, (peer, { buf }) => stateTransfer.receiver.onStates(peer, buf, 0, buf.length));
   messages.on(STATES_TAKEN, (peer, r) => stateTransfer.onStatesTaken(peer, r));
-  messages.on(LEADS, () => singleCoordinator.onLeads());
 
   return {
     uncommitted,

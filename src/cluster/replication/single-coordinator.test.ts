@@ -1,10 +1,13 @@
 // @isolation simulated @quick
 /** Tests when one node coordinates all keys, and when a node asks its peers for that. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { QuietLog } from '../../sim/world/quiet-log.ts';
 import type { Link } from '../bus/link.ts';
 import { LEADS } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
+import { MessageHandlers } from '../events/message-handlers.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import { SingleCoordinator } from './single-coordinator.ts';
 
@@ -15,21 +18,21 @@ function pair(state: { a: boolean; b: boolean; mustAgree: boolean }) {
     const ring = { hasLead: false };
     const changes: boolean[] = [];
     const peers = { byId: new Map([[peer.id, peer]]) };
+    const messages = new MessageHandlers(new QuietLog());
     const lead = new SingleCoordinator(
-      ring as Ring,
-      peers as unknown as Peers,
+      { ring: ring as Ring, peers: peers as unknown as Peers, messages },
       () => state[self],
       () => changes.push(ring.hasLead),
       () => state.mustAgree,
     );
     lead.applyMode();
-    return { peer, changes, lead };
+    return { peer, changes, lead, messages };
   };
   const [a, b] = [make('a'), make('b')];
   const sent: number[] = [];
   const send = (kind: number) => {
     sent.push(kind);
-    b.lead.onLeads();
+    b.messages.dispatch(b.peer, b.peer.link!, kind, Buffer.alloc(0), 0, 0);
   };
   a.peer.link = { send } as unknown as Link;
   let now = 0;

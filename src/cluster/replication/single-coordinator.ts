@@ -11,16 +11,25 @@
  * alike. A node that wants a lead then repeats the message LEADS every second, and the other nodes follow for as long
  * as it does.
  */
-import { LEADS, sendMessage } from '../bus/messages.ts';
+
+import { LEADS } from '../bus/messages.ts';
 import type { Peers } from '../bus/peers.ts';
+import type { MessageHandlers } from '../events/message-handlers.ts';
+import { PeerFact } from '../events/peer-fact.ts';
 import type { Ring } from '../membership/ring-state.ts';
 
 /** The number of seconds for which a node follows another node's last LEADS message, if all nodes must agree. */
 const FOLLOW_SECONDS = 3;
 
+interface ClusterView {
+  readonly ring: Ring;
+  readonly peers: Peers;
+  readonly messages: Pick<MessageHandlers, 'on'>;
+}
+
 export class SingleCoordinator {
   private readonly ring: Ring;
-  private readonly peers: Peers;
+  private readonly request: PeerFact<typeof LEADS.payload>;
   private readonly wantsLead: () => boolean;
   private readonly onChange: () => void;
   private secondEndsAt = 0;
@@ -34,10 +43,18 @@ export class SingleCoordinator {
    * @param onChange Called when the cluster gains or loses its lead, so that coordinators change.
    * @param mustAgree Returns true if all nodes must use the same mode, whatever their directives say.
    */
-  constructor(ring: Ring, peers: Peers, wantsLead: () => boolean, onChange: () => void, mustAgree: () => boolean) {
+  constructor(
+    { ring, peers, messages }: ClusterView,
+    wantsLead: () => boolean,
+    onChange: () => void,
+    mustAgree: () => boolean,
+  ) {
     this.reasonsToAgree = [mustAgree];
     this.ring = ring;
-    this.peers = peers;
+    this.request = new PeerFact(
+      { messages, type: LEADS },
+      { peers: () => peers.byId.values(), onHeard: () => this.onLeads(), isMerged: true },
+    );
     this.wantsLead = wantsLead;
     this.onChange = onChange;
   }
@@ -56,8 +73,7 @@ export class SingleCoordinator {
     this.secondEndsAt = now + 1000;
     if (this.following > 0) this.following--;
     this.applyMode();
-    if (!this.mustAgree() || !this.wantsLead()) return;
-    for (const peer of this.peers.byId.values()) sendMessage(peer.link, LEADS, null);
+    if (this.mustAgree() && this.wantsLead()) void this.request.tell(null);
   }
 
   /** Updates `Ring.hasLead` from the directive, which may have changed, and from the requests for a lead. */
@@ -69,7 +85,7 @@ export class SingleCoordinator {
   }
 
   /** Handles a LEADS message, with which a peer requests a single coordinator. */
-  onLeads(): void {
+  private onLeads(): void {
     if (this.mustAgree()) this.following = FOLLOW_SECONDS + 1;
     this.applyMode();
   }

@@ -2,7 +2,7 @@
  * Implements `DYNAMO PROBE`, which the package's client sends to a few nodes several times a second (`connect/health`). The
  * reply is also the notice of a clean stop, since a stopping node serves for a few more seconds at most.
  */
-import { mayBeCutOff, reachesMajority } from '../../services/failover/standing.ts';
+import { reaches, standingOf } from '../../services/failover/standing.ts';
 import { whyNotWritable } from '../../services/writability.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { replyValue } from '../core/reply-values.ts';
@@ -14,17 +14,14 @@ function probe({ server, out }: CommandContext): void {
   const members = cluster?.ring.members ?? [];
   // After a start or a stall, a node knows nothing about its peers.
   const hasMajority =
-    cluster !== null &&
-    !cluster.readiness.isStarting &&
-    reachesMajority(cluster) &&
-    !mayBeCutOff(cluster, server.clock.monotonic());
+    cluster !== null && !cluster.readiness.isStarting && standingOf(cluster, server.clock.monotonic()) === 'majority';
   replyValue(out, {
     id: server.nodeId,
     fit: whyNotWritable(server) === null ? 1 : 0,
     majority: hasMajority && !cluster.status.isExpelled ? 1 : 0,
     preferred: server.preferredNode?.id ?? '',
     stopping: [...new Set([...members, server.nodeId])].filter((id) => cluster?.stopping.has(id)),
-    lost: members.filter((id) => !cluster!.peers.isHealthy(id) && cluster!.deadLinks.relayTo(id) === undefined),
+    lost: members.filter((id) => !reaches(cluster!, id)),
     busy: members.filter((id) => cluster!.peers.byId.get(id)?.isBusy),
     capa: ['goodbye', 'message-ids'],
     sessions: server.sessions.coverage,
@@ -36,6 +33,7 @@ export const probeSubcommand: CommandSpec = dynamoCommand({
   since: '0.9.0',
   arity: 2,
   flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy', 'skip_monitor'],
+  needsNoRight: true,
   complexity: 'O(N) where N is the number of nodes.',
   summary:
     'Tells a client whether this node is fit, which node it should use, which are stopping, lost or busy, which words of CLIENT CAPA have an effect, and what a session covers.',

@@ -46,12 +46,12 @@ function republish(c: CommandContext): void {
   );
   if (refusal !== null) throw new ReplyError(refusal.message);
   if (channel === PROGRAM_WRITES) throw RESERVED_CHANNEL;
-  c.out.int(server.channels.audience(CHANNEL, channel));
+  c.out.int(server.channels.audience.of(CHANNEL, channel));
   c.publish(CHANNEL, channel, argv.str(6), { session, sequence: sequenceOf(number), index, isCopy: true });
 }
 
-function resume({ argv, client, server, out }: CommandContext): void {
-  server.channels.resume(client, argv.str(2), (coverage) => out.simple(coverage));
+function resume(c: CommandContext): void {
+  c.defer(c.server.channels.replay.resume(c.client, c.argv.str(2)).then((coverage) => (out) => out.simple(coverage)));
 }
 
 function newClient({ client, server }: CommandContext): void {
@@ -66,7 +66,7 @@ export const sessionSubcommands: CommandSpec[] = [
     since: '0.12.0',
     arity: 2,
     flags: [...FLAGS, 'no_auth', 'fast'],
-    categories: ['connection'],
+    needsNoRight: true,
     summary:
       'Follows RESET, and gives the connection a new id and the login of a new connection, so that a proxy can use it again.',
     handler: newClient,
@@ -76,7 +76,7 @@ export const sessionSubcommands: CommandSpec[] = [
     since: '0.11.0',
     arity: 7,
     flags: ['pubsub', 'may_replicate', 'noscript', 'loading', 'stale'],
-    categories: ['connection'],
+    needsNoRight: true,
     complexity: 'As PUBLISH.',
     summary: 'Publishes a message of a lost connection again. A node that has delivered it does not do so twice.',
     syntax: 'token number index channel message',
@@ -87,8 +87,8 @@ export const sessionSubcommands: CommandSpec[] = [
     since: '0.11.0',
     arity: 3,
     flags: FLAGS,
-    categories: ['connection'],
-    complexity: 'O(N) where N is the number of messages that were published beyond the position.',
+    needsNoRight: true,
+    complexity: 'O(N) where N is the number of messages that the subscriber has missed.',
     summary:
       'Gives a subscriber the messages that it has missed since a position, and replies OK if the node has them all.',
     syntax: 'position',
@@ -99,7 +99,7 @@ export const sessionSubcommands: CommandSpec[] = [
     since: '0.10.0',
     arity: -6,
     flags: FLAGS,
-    categories: ['connection'],
+    needsNoRight: true,
     complexity: 'O(N) where N is the number of recent writes in the cluster.',
     summary: "Ends a lost connection's session, and tells what has become of its unanswered requests.",
     syntax: 'token first age-milliseconds request [request ...]',
@@ -110,7 +110,7 @@ export const sessionSubcommands: CommandSpec[] = [
     since: '0.10.0',
     arity: 2,
     flags: FLAGS,
-    categories: ['connection'],
+    needsNoRight: true,
     summary: 'Begins to number the requests of this connection, and returns the token for DYNAMO RESOLVE.',
     handler: ({ out, server, client }) => out.bulk(server.sessions.open(client)),
   }),

@@ -176,6 +176,7 @@ export const clientCommands: CommandSpec[] = [
     }),
     sub({
       name: 'capa',
+      needsNoRight: true,
       arity: -3,
       since: '8.0.0',
       syntax: 'capability [capability ...]',

@@ -122,7 +122,7 @@ function reset(c: CommandContext): void {
   server.monitors.delete(client);
   client.isMonitor = false;
   endTransaction(c);
-  server.channels.unsubscribeAll(client);
+  server.channels.subscribers.unsubscribeAll(client);
   if (client.tracking !== null) server.tracking.stop(client);
   client.db = 0;
   client.name = server.connectionMemory.rename(client, client.name, '');

@@ -28,12 +28,12 @@ const subscribe = (kind: Kind) => (c: CommandContext) => {
   const { argv, client, server } = c;
   const word = argv.lower(0);
   const names = argv.strings(1);
-  server.channels.mustFit(client, kind, names);
+  server.channels.subscribers.mustFit(client, kind, names);
   if (c.whole !== argv) client.keepProgress().hasSubscribed = true;
   // A push can't lie within the reply of a transaction.
   else if (client.wantsResume && !client.isSentinel) server.channels.resumption.follow(client);
   for (const name of names) {
-    const known = server.channels.subscribe(client, kind, name);
+    const known = server.channels.subscribers.subscribe(client, kind, name);
     // After its confirmation, a subscriber must hear what is published at any node.
     if (known !== null && known !== client.underWay.subscription) {
       client.underWay.subscription = known;
@@ -49,7 +49,7 @@ const unsubscribe = (kind: Kind) => (c: CommandContext) => {
   const names = argv.argc > 1 ? argv.strings(1) : [...(client.subscriptions?.names[kind].keys() ?? [])];
   if (names.length === 0) tell(c, word, null, client.subscriptions?.count(kind) ?? 0);
   for (const name of names) {
-    server.channels.unsubscribe(client, kind, name);
+    server.channels.subscribers.unsubscribe(client, kind, name);
     tell(c, word, name, client.subscriptions?.count(kind) ?? 0);
   }
 };
@@ -57,7 +57,7 @@ const unsubscribe = (kind: Kind) => (c: CommandContext) => {
 const publish = (kind: Kind) => (c: CommandContext) => {
   const channel = c.argv.str(1);
   if (channel === PROGRAM_WRITES) throw RESERVED_CHANNEL;
-  c.out.int(c.server.channels.audience(kind, channel));
+  c.out.int(c.server.channels.audience.of(kind, channel));
   c.publish(kind, channel, c.argv.str(2));
 };
 
@@ -66,7 +66,7 @@ const listChannels = (kind: Kind) => (c: CommandContext) => {
   const { channels } = c.server;
   const pattern = c.argv.argc > 2 ? c.argv.str(2) : null;
   replyInformed(c, (out) => {
-    const names = channels
+    const names = channels.audience
       .names(kind, client)
       .filter((name) => name !== MOVING && (pattern === null || globMatch(pattern, name)));
     replyValue(out, names);
@@ -92,7 +92,7 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
       names.flatMap((name) => [name, 0]),
     );
   const countNow = () => {
-    const all = channels.subscriberCounts(kind, names, client);
+    const all = channels.audience.counts(kind, names, client);
     return names.flatMap((name, i) => [name, all[i]]);
   };
   const heard = c.whole === c.argv ? informed(c) : null;
@@ -103,7 +103,7 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
   const countAtRest = async () => {
     const end = clock.monotonic() + MOVE_MS;
     await heard;
-    while (channels.subscriberCounts(CHANNEL, [MOVING], client)[0] > 0 && clock.monotonic() < end) {
+    while (channels.audience.isAnyMoving(client) && clock.monotonic() < end) {
       await cluster.sleep(POLL_MS);
       await awaitPeerBarrier(cluster);
     }
@@ -116,7 +116,7 @@ function countPatterns(c: CommandContext): void {
   const { client } = c;
   const { channels } = c.server;
   if (isCountedByMaster(c)) c.out.int(0);
-  else replyInformed(c, (out) => out.int(channels.nameCount(PATTERN, client)));
+  else replyInformed(c, (out) => out.int(channels.audience.nameCount(PATTERN, client)));
 }
 
 const LISTENING = ['pubsub', 'noscript', 'loading', 'stale'] as const;

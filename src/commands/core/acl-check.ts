@@ -34,7 +34,8 @@ export function denialOf(rights: Rights, found: Command, argv: Argv, table: Comm
   for (const selector of rights.selectors) {
     let reason: Denial['reason'] | null = null;
     let at = 0;
-    if (!command.needsNoRight && !selector.mayCall(command, argv)) reason = 'command';
+    if (!command.needsNoRight && !selector.mayCall(command, argv) && !isImplied(selector, command, argv, table))
+      reason = 'command';
     else if (found.keyed && !selector.allKeys) {
       if (found.onlyKey > 0)
         at = selector.mayUse(argv.str(found.onlyKey), found.onlyKeyNeeds(argv)) ? 0 : found.onlyKey;
@@ -53,6 +54,18 @@ export function denialOf(rights: Rights, found: Command, argv: Argv, table: Comm
       worst = { user: rights.name, reason, command, argv, at };
   }
   return worst;
+}
+
+/**
+ * Returns true for the requests that `connect` and the proxy add for their own needs, and that give the user nothing new.
+ * Two end what a new connection would end too: a transaction, and the subscription that marks a move. The third finds
+ * the last entry of a stream, which `XREAD` gives too.
+ */
+function isImplied(selector: Selector, { fullName }: Command, argv: Argv, table: CommandTable): boolean {
+  if (fullName === 'discard') return selector.mayCall(table.command('multi')!, argv);
+  if (fullName === 'xrevrange')
+    return argv.strings(2).join(' ') === '+ - COUNT 1' && selector.mayCall(table.command('xread')!, argv);
+  return fullName === 'unsubscribe' && argv.argc === 2 && argv.str(1) === MOVING;
 }
 
 /**

@@ -8,6 +8,7 @@
  */
 
 import type { ReplyError } from '../../base/errors.ts';
+import type { MessageName } from '../../base/repeats.ts';
 import type { Client } from '../../connection/client.ts';
 import type { OutputGate } from '../../connection/output-gate.ts';
 import type { Kind } from '../../connection/subscriptions.ts';
@@ -16,7 +17,6 @@ import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
-import type { MessageName } from '../../services/pubsub/repeats.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import type { ItemLookup } from '../../store/write/collections.ts';
@@ -100,6 +100,8 @@ export interface CommandSpec {
   uncounted?: boolean;
   /** True if the command acts on the connection, as WATCH does. It runs at the client's node although it names keys. */
   own?: boolean;
+  /** True if every user may run it, because `connect` and the proxy send it for their own needs. */
+  needsNoRight?: true;
   /** The number of arguments, including the command's name. A negative number -n means at least n. */
   arity: number;
   flags: readonly CommandFlag[];

@@ -169,7 +169,7 @@ export class Command implements RuledCommand {
     const isFast = has('fast') || spec.name === 'set';
     this.briefArgc = !isFast ? 0 : spec.syntax === 'key [count]' ? 2 : MANY_ARGUMENTS;
     this.noAuth = has('no_auth');
-    this.needsNoRight = this.noAuth || this.fullName === 'client|capa';
+    this.needsNoRight = this.noAuth || spec.needsNoRight === true;
     this.noScript = has('noscript');
     this.skipMonitor = has('skip_monitor') || has('admin');
     this.skipSlowlog = has('skip_slowlog');

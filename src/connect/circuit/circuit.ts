@@ -40,7 +40,7 @@ export class Circuit implements CircuitState, Tracked, UpstreamListener, HealthO
   readonly front: Front;
   readonly options: CircuitOptions;
   readonly life = new Lifecycle();
-  readonly heard = new Heard();
+  readonly heard: Heard;
   readonly choice: Choice;
   readonly queue: RequestQueue;
   readonly output: Output;
@@ -64,6 +64,7 @@ export class Circuit implements CircuitState, Tracked, UpstreamListener, HealthO
 
   constructor(backend: Backend, party: Party, ports: Ports, front: Front, options: CircuitOptions) {
     this.backend = backend;
+    this.heard = new Heard(backend.originals);
     this.party = party;
     this.ports = ports;
     this.front = front;

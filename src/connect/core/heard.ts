@@ -5,6 +5,7 @@
  * keep the messages of `PUBLISH`, and tell a subscriber its *position*: for each origin, the number up to which it has
  * got them all. The next node replays what lies beyond, and the subscriber drops what it has heard since that position.
  */
+import { Generations, type MessageId, type MessageName, Originals, Repeats } from '../../base/repeats.ts';
 
 /** What a node says about its next message. */
 export interface Label {
@@ -17,10 +18,20 @@ export interface Label {
 }
 export const NO_LABEL: Label = { id: '', name: undefined };
 
-/** Names are forgotten after once or twice this many ms, and the ids of an earlier upstream connection after once. */
+/** The ids of an earlier upstream connection are forgotten after this many ms. */
 const FORGET_MS = 60_000;
 /** The memory of a noted message, in bytes. */
 const ENTRY_BYTES = 120;
+
+/** A generation of the publishers that a process remembers takes at most this many bytes, and so does one of copies. */
+export const MAX_NAMES_BYTES = 8 * 1024 * 1024;
+const ALLOWANCE = { limitBytes: () => MAX_NAMES_BYTES };
+
+/** Returns the table of publishers that all subscribers of a process share. */
+export const newOriginals = () => new Originals(ALLOWANCE, true);
+
+/** Returns what the names of all sessions of one server process begin with. */
+const processOf = (session: string) => session.slice(0, session.indexOf('.'));
 
 interface Clock {
   now(): number;
@@ -36,11 +47,9 @@ export class Heard {
   private numbers: Map<string, number> | null = null;
   /** The kept messages beyond the position, each as its id and its pattern. */
   private readonly recent = new Set<string>();
-  /**
-   * Two generations of names: the sequence number and index of each session's latest original, and each copy by itself.
-   */
-  private names = [new Map<string, number[]>(), new Map<string, number[]>()];
-  private namesAgedAt = 0;
+  private readonly repeats: Repeats;
+  /** For each server process, the number of its latest original that the subscriber has got. */
+  private readonly reached = new Generations<number>(ALLOWANCE);
   /**
    * For messages that are not kept, the number of each origin's latest: so far, and on the earlier upstream
    * connections.
@@ -49,8 +58,12 @@ export class Heard {
   private earlier: ReadonlyMap<string, number> | null = null;
   private forgetsAt = 0;
 
+  constructor(originals: Originals) {
+    this.repeats = new Repeats(originals, ALLOWANCE, (original, name, pattern) => this.hasGot(original, name, pattern));
+  }
+
   get bytes(): number {
-    return ENTRY_BYTES * (this.recent.size + this.names[0].size + this.names[1].size);
+    return ENTRY_BYTES * this.recent.size + this.reached.bytes + this.repeats.copies.bytes;
   }
 
   /** The position for `DYNAMO RESUME`, or null. */
@@ -71,8 +84,8 @@ export class Heard {
       numbers.set(origin, Math.max(number, numbers.get(origin) ?? 0));
     this.numbers = numbers;
     for (const entry of this.recent) if (this.isBehind(entry)) this.recent.delete(entry);
-    if (clock.now() - this.namesAgedAt < FORGET_MS) return;
-    [this.names, this.namesAgedAt] = [[new Map(), this.names[0]], clock.now()];
+    this.repeats.sweep(clock.now());
+    this.reached.sweep(clock.now());
   }
 
   /** Notes that the subscriber has come to a node that does not know `DYNAMO RESUME`, or does not allow it. */
@@ -94,15 +107,23 @@ export class Heard {
     if (this.isBehind(id) || recent.size === recent.add(`${id} ${pattern}`).size) return true;
     if (!name) return false;
     const [session, sequence, index, isCopy] = name.split(' ');
-    const [ofSession, own] = [`${session} ${pattern}`, `${session}/${sequence}/${index} ${pattern}`];
-    const find = (key: string) => this.names[0].get(key) ?? this.names[1].get(key);
-    const [lastSequence, lastIndex] = find(ofSession) ?? [0, 0];
-    const hasOriginal =
-      Number(sequence) < lastSequence || (Number(sequence) === lastSequence && Number(index) <= lastIndex);
-    if (isCopy === '1' && hasOriginal) return true;
-    const hasCopy = find(own) !== undefined;
-    if (!hasOriginal) this.names[0].set(isCopy === '1' ? own : ofSession, [Number(sequence), Number(index)]);
-    return hasCopy;
+    const [origin, number] = parseId(id);
+    if (isCopy !== '1')
+      this.reached.set(processOf(session), Math.max(number, this.reached.get(processOf(session)) ?? 0));
+    const parsed = { session, sequence: Number(sequence), index: Number(index), isCopy: isCopy === '1' };
+    return this.repeats.isRepeat(parsed, origin, number, pattern);
+  }
+
+  /**
+   * Returns true if this subscriber has got an original that some subscriber has. Its position alone can't tell, because
+   * that also passes the messages that a process has taken with it into a crash.
+   */
+  private hasGot({ origin, number }: MessageId, { session }: MessageName, pattern: string): boolean {
+    const id = `${origin}-${number}`;
+    return (
+      this.recent.has(`${id} ${pattern}`) ||
+      (this.isBehind(id) && number <= (this.reached.get(processOf(session)) ?? 0))
+    );
   }
 
   /**

@@ -110,7 +110,10 @@ function loginSteps(upstream: UpstreamConnection, { settings, scripts, needsId }
 
 function listeningSteps(upstream: UpstreamConnection, restoration: Restoration): Step[] {
   const { settings, overlaps, onDenied } = restoration;
-  upstream.isMarked = overlaps && settings.transaction === null && upstream.host.report?.saysGoodbye === true;
+  // `PUBSUB NUMSUB` counts no patterns, and their user may lack the right to `SUBSCRIBE`.
+  const isCounted = settings.subscribed > settings.subscriptions.psubscribe.size;
+  upstream.isMarked =
+    overlaps && isCounted && settings.transaction === null && upstream.host.report?.saysGoodbye === true;
   const steps = upstream.isMarked ? [step(['SUBSCRIBE', MOVING], () => true)] : [];
   for (const [command, names] of Object.entries(settings.subscriptions))
     for (const name of names) {

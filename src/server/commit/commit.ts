@@ -36,7 +36,7 @@ import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { CurrentCommand } from './current-command.ts';
 import { LateReply } from './late-reply.ts';
 import type { LaterCommands } from './later-commands.ts';
-import type { Operations } from './operations.ts';
+import type { Operation, Operations } from './operations.ts';
 import { hashesOf, overtakenReads } from './overtaken-reads.ts';
 
 type RunnerView = Pick<
@@ -138,6 +138,7 @@ export class Commit {
     // A script or transaction that has flushed a database can't be rerun, and replicas that are still flushing would
     // refuse its writes. So the writes are sent as unconditional.
     if (command.usesAnyKey && runner.hasFlushed) this.current.conditional = false;
+    if (runner.publisher.hasPublished) runner.publisher.encloseReply(start, !command.usesAnyKey);
     const cancelAnnouncement = runner.publisher.announce(changes);
     this.collectEffects(client);
     const hasWritten = runner.keys.outbox!.count > 0;
@@ -182,10 +183,7 @@ export class Commit {
       const op = this.operations.record(quorumBatch, sent, 'write', client, argv, start, end);
       op.changes = changes;
       op.recordedReply = recorded;
-      if (runner.deferred !== null) {
-        op.lateReply = new LateReply(runner.deferred);
-        runner.deferred = op.lateReply.final;
-      }
+      if (runner.deferred !== null) this.holdDeferred(op);
       this.order.onRanHere(client, quorumBatch, false, false);
       if (command.usesAnyKey) this.laterCommands.onScriptRan(quorumBatch);
       if (this.current.timeoutMs > 0) cluster.replicator.limitWait(quorumBatch, op.replicaSet, this.current.timeoutMs);
@@ -195,8 +193,8 @@ export class Commit {
     runner.keys.undoLog.forget(changes);
     const hasReply = end > start;
     // A deferred reply (no bytes yet) is assembled from other commands, whose reads are compared separately.
-    const comparedIn =
-      hasReply && command.keyed && !command.local ? this.compare(client, command, argv, start, end, failed) : null;
+    const hasRead = (hasReply || client.stamp?.note === 'with reply') && command.keyed && !command.local;
+    const comparedIn = hasRead ? this.compare(client, command, argv, start, end, failed) : null;
     // A read keeps its leases until it has been compared. Otherwise a grantor's next write could reach a replica first,
     // and the read would have to run again behind commands that its connection has already sent to other nodes.
     if (this.leases.hasKeys(client)) this.leases.onCommandRan(client, comparedIn);
@@ -206,6 +204,11 @@ export class Commit {
       this.forwardReceiver.replyEarly(client, runner.output.w.buf, start, end);
     // Effects are left here only if the command recorded no operation, so they have no quorum to wait for.
     if (this.current.effects !== null) for (const run of this.current.effects) run();
+  }
+
+  private holdDeferred(op: Operation): void {
+    op.lateReply = new LateReply(this.runner.deferred!);
+    this.runner.deferred = op.lateReply.final;
   }
 
   /** Returns the stamp for a write. Only a write that is dropped unless another node accepts it can be fenced. */
@@ -396,7 +399,8 @@ export class Commit {
     this.sentRead.n = opNumber;
     this.sentRead.replicaSet = replicaSet;
     const op = this.operations.record(quorumBatch, this.sentRead, 'read', client, argv, start, end);
-    op.awaitsWrite = !hasOneKey && client.stamp !== null;
+    if (end === start) this.holdDeferred(op);
+    op.awaitsWrite = !hasOneKey && client.stamp !== null && end > start;
     if (command.usesAnyKey && client.stamp?.session) client.stamp.session.hasReadAnyKey = true;
     this.order.onRanHere(client, quorumBatch, this.current.isReplicaRead, !hasOneKey);
     if (command.usesAnyKey) this.laterCommands.onScriptRan(quorumBatch);

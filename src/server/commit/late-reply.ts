@@ -1,5 +1,5 @@
 /**
- * Holds back the deferred reply of a transaction that has written, so that a rollback can still replace the reply.
+ * Holds back the deferred reply of a transaction that has written, or of a script that leaves a note, so that a rollback can still replace the reply.
  *
  * A reply is deferred if one of the transaction's commands completes asynchronously (`CommandContext.defer`). A
  * rollback normally overwrites a reply in the tick's output, but a deferred reply is not there yet. So it is a promise,

@@ -6,21 +6,26 @@
  * begin and an end marker. These nodes can then deliver messages in the order of the writes
  * (`services/pubsub/message-order`).
  */
+
 import { breaks } from '../../base/planted-bugs.ts';
+import type { MessageName } from '../../base/repeats.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
-import type { Client } from '../../connection/client.ts';
-import type { Kind } from '../../connection/subscriptions.ts';
+import type { Client, ReplyPlaceholder } from '../../connection/client.ts';
+import { CHANNEL, type Kind } from '../../connection/subscriptions.ts';
 import type { Server } from '../../services/context.ts';
-import { BEGIN, type Boundary, END, NO_CONNECTION } from '../../services/pubsub/pubsub.ts';
-import type { MessageName } from '../../services/pubsub/repeats.ts';
+import { BEGIN, type Boundary, END } from '../../services/pubsub/inbox.ts';
+import type { Source } from '../../services/pubsub/outbox.ts';
+import { NO_CONNECTION } from '../../services/pubsub/subscribers.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isInternal } from './internal-client.ts';
+import type { Output } from './output.ts';
 
 const NO_MESSAGES: readonly Published[] = [];
 
 interface PublishingCommand {
   readonly client: Client;
   readonly server: Server;
+  readonly output: Output;
   readonly effects: (() => void)[] | null;
   effect(run: () => void): void;
 }
@@ -41,6 +46,8 @@ export class Publisher {
   private readonly listeners = new Set<string>();
   /** The marker that ends the announcement of the last command that has published, or null if there was none. */
   private endMarker: Published | null = null;
+  /** The sources of the last publishing command's messages, while they wait to learn its reply. */
+  private readonly sources: Source[] = [];
   private readonly command: PublishingCommand;
 
   constructor(command: PublishingCommand) {
@@ -54,6 +61,8 @@ export class Publisher {
    */
   publish(kind: Kind, channel: string, message: string, isPart: boolean, name?: MessageName): void {
     const { command, listeners } = this;
+    if (kind === CHANNEL) command.server.channels.secondCopies?.mustBePossible();
+    if (!this.hasPublished) this.sources.length = 0;
     if (!this.hasPublished && listeners.size > 0) listeners.clear();
     if (!this.hasPublished && this.published.length > 0) this.published = [];
     if (!this.hasPublished) this.endMarker = null;
@@ -61,12 +70,24 @@ export class Publisher {
     const { client } = command;
     const isRepeatable = isInternal(client) && (client.request !== null || client.originPeer !== null);
     if (isRepeatable || client.stamp?.isCovered) this.published.push({ kind, channel, message });
-    if (isPart) command.server.channels.addListeners(kind, channel, listeners);
+    if (isPart) command.server.channels.audience.addNodes(kind, channel, listeners);
     const { ownMessages } = this;
     if (ownMessages !== null)
-      for (const copy of command.server.channels.copiesFor(command.client, kind, channel, message))
+      for (const copy of command.server.channels.subscribers.copiesFor(command.client, kind, channel, message))
         ownMessages.push(copy);
     command.effect(this.sending(kind, channel, message, name));
+  }
+
+  /** Lets the reply of the command that has just published become an error, if a second node must have its messages. */
+  encloseReply(start: number, isPlain: boolean): void {
+    const { client, output } = this.command;
+    if (this.sources.length > 0 && output.w.pos > start) this.setReply(output.enclose(client, start, isPlain));
+  }
+
+  /** Names the placeholder that has the reply of the command that has just published. */
+  setReply(reply: ReplyPlaceholder | null): void {
+    for (const source of this.sources) source.reply = reply;
+    this.sources.length = 0;
   }
 
   /**
@@ -88,7 +109,7 @@ export class Publisher {
     effects.unshift(this.sending(BEGIN, name, nodes));
     effects.push(this.sending(END, name, nodes));
     this.endMarker = { kind: END, channel: name, message: nodes };
-    return () => server.channels.notify(END, name, nodes);
+    return () => server.channels.outbox.notify(END, name, nodes);
   }
 
   /**
@@ -103,13 +124,16 @@ export class Publisher {
   private sending(kind: Kind | Boundary, channel: string, message: string, name?: MessageName): () => void {
     const { client, server } = this.command;
     if (!isInternal(client) || client.originPeer === null || breaks.publishesWhereRun) {
-      const source = {
+      const source: Source = {
         connection: connectionOf(client),
         stamp: client.stamp,
         name,
         skipsOwn: this.ownMessages !== null,
+        reply: isInternal(client) ? client.replyPlaceholder : null,
       };
-      return () => server.channels.publish(kind, channel, message, source);
+      if (kind === CHANNEL && !isInternal(client) && server.channels.secondCopies?.isRequired)
+        this.sources.push(source);
+      return () => server.channels.outbox.publish(kind, channel, message, source);
     }
     const replier = client.firstRun ?? client;
     // The reply must reach the forwarding node after the message, so it can't be piggybacked on the replicated write.

@@ -8,6 +8,8 @@
  */
 
 import { copyBytes, workBuffer } from '../../base/bytes.ts';
+import { forClients } from '../../base/error-codes.ts';
+import { errorBytes, LONE_MESSAGE } from '../../base/errors.ts';
 import { tunable } from '../../base/tunable.ts';
 import { type Client, ReplyPlaceholder } from '../../connection/client.ts';
 import { OutputGate } from '../../connection/output-gate.ts';
@@ -32,6 +34,14 @@ interface Sender {
 }
 
 const bytesOf = (item: Buffer | ReplyPlaceholder) => (item instanceof ReplyPlaceholder ? item.bytes! : item);
+
+const IN_DOUBT = forClients(errorBytes(LONE_MESSAGE).latin1Slice());
+function finalBytesOf(item: Buffer | ReplyPlaceholder): Buffer {
+  if (!(item instanceof ReplyPlaceholder)) return item;
+  return item.isInDoubt && item.bytes!.length > 0
+    ? Buffer.from(IN_DOUBT.repeat(item.enclosed || 1), 'latin1')
+    : item.bytes!;
+}
 
 export class ReplyQueues {
   /** The bytes of complete replies that wait behind a placeholder. */
@@ -157,21 +167,21 @@ export class ReplyQueues {
       const item = queue[i];
       if (item instanceof ReplyPlaceholder && item.gate !== null) this.hold(client, item.gate);
       const bytes = bytesOf(item);
-      if (bytes.length > 0) client.output.gated.push(bytes);
+      if (bytes.length > 0) client.output.gated.push(item);
       this.countWithheld(client, bytes.length);
     }
   }
 
   /** Sends the client's output up to the first closed gate. */
-  private drainGated(client: Client, gated: (Buffer | OutputGate)[]): void {
-    const ready: Buffer[] = [];
+  private drainGated(client: Client, gated: (Buffer | ReplyPlaceholder | OutputGate)[]): void {
+    const ready: (Buffer | ReplyPlaceholder)[] = [];
     let length = 0;
     let n = 0;
     for (; n < gated.length; n++) {
       const item = gated[n];
       if (!(item instanceof OutputGate)) {
         ready.push(item);
-        length += item.length;
+        length += bytesOf(item).length;
       } else if (!item.isOpen) break;
     }
     if (n === gated.length) client.output.gated = null;
@@ -189,7 +199,7 @@ export class ReplyQueues {
     }
     let at = 0;
     for (let i = 0; i < count; i++) {
-      const bytes = bytesOf(queue[i]);
+      const bytes = finalBytesOf(queue[i]);
       const isAlone = bytes.length === length || SCRATCH_BYTES.isExceededBy(bytes.length);
       if (at > 0 && (isAlone || SCRATCH_BYTES.isExceededBy(at + bytes.length))) at = this.writeScratch(client, at);
       if (isAlone) this.sender.write(client, bytes, 0, bytes.length, true);

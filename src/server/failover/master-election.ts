@@ -21,7 +21,7 @@ import { TELL_MASTER } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Election, Server } from '../../services/context.ts';
 import { leadOf } from '../../services/failover/preferred-node.ts';
-import { reachesMajority, successorOf } from '../../services/failover/standing.ts';
+import { hasMajority, standingOf, successorOf } from '../../services/failover/standing.ts';
 import { whyNotWritable } from '../../services/writability.ts';
 import type { SwitchMaster } from './switch-master.ts';
 
@@ -82,18 +82,18 @@ export class MasterElection implements Election {
   /** The server calls this every `CRON_MS`, with the monotonic time. */
   check(now: number): void {
     const { cluster } = this;
-    const { ring, peers, readiness, self } = cluster;
+    const { ring, readiness, self } = cluster;
     this.checkedAt = now;
     this.switchMaster.check(now);
     this.forgetOtherCluster();
     this.checkFitness(now);
     const isAware = ring.layout !== null && !readiness.isStarting && !cluster.status.isExpelled;
-    const hasMajority = isAware && reachesMajority(cluster);
-    this.isLastSurvivor = isAware && !hasMajority && ring.members.every((id) => id === self || peers.get(id).isGone);
-    if (!hasMajority) this.state = 'outdated';
+    const standing = isAware ? standingOf(cluster, now) : 'unknown';
+    this.isLastSurvivor = standing === 'last';
+    if (!hasMajority(standing)) this.state = 'outdated';
     if (this.isLastSurvivor) this.named ||= self;
     if (this.isLastSurvivor) this.choice = { epoch: SURVIVOR_EPOCH, master: self };
-    else if (hasMajority && this.state === 'outdated') void this.catchUp();
+    else if (hasMajority(standing) && this.state === 'outdated') void this.catchUp();
     else if (this.state === 'current') this.review(now);
   }
 

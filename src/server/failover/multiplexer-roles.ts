@@ -19,7 +19,7 @@ import {
   multiplexerIdAhead,
   usesMastersInTurn,
 } from '../../services/failover/stackexchange.ts';
-import { mayBeOutvoted } from '../../services/failover/standing.ts';
+import { standingOf } from '../../services/failover/standing.ts';
 import type { Drain } from '../clients/drain.ts';
 import { COMPARE_MS, hostOf, type Multiplexer, SentinelMultiplexers } from './sentinel-multiplexers.ts';
 
@@ -171,7 +171,8 @@ export class MultiplexerRoles implements Roles {
   }
 
   private followElection(): void {
-    const master = this.election.master ?? (mayBeOutvoted(this.cluster) ? null : this.master);
+    const mayBeOutvoted = () => standingOf(this.cluster, this.server.clock.monotonic()) === 'cut-off';
+    const master = this.election.master ?? (mayBeOutvoted() ? null : this.master);
     if (master === this.master) return;
     this.master = master;
     this.comparesAt = 0;

@@ -103,7 +103,7 @@ export class SentinelMultiplexers {
   }
 
   private listeningHosts(): Set<string> {
-    const audience = this.server.channels.sentinelAudience(NEW_SENTINEL);
+    const audience = this.server.channels.subscribers.sentinelAudience(NEW_SENTINEL);
     return new Set(audience.filter((client) => client.subscriptions!.names[CHANNEL].has(NEW_SENTINEL)).map(hostOf));
   }
 

@@ -22,6 +22,6 @@ export class ShardSubscriptions {
     if (this.map === before || this.map.length === 0) return;
     const isLost = (slot: number) =>
       masterIn(before, slot) === cluster.self && masterIn(this.map, slot) !== cluster.self;
-    channels.endShardSubscriptions((channel) => isLost(slotOf(channel)));
+    channels.subscribers.endShardSubscriptions((channel) => isLost(slotOf(channel)));
   }
 }

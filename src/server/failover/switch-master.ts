@@ -13,7 +13,7 @@
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Client } from '../../connection/client.ts';
 import type { Server } from '../../services/context.ts';
-import { reachesMajority } from '../../services/failover/standing.ts';
+import { hasMajority, reaches, standingOf } from '../../services/failover/standing.ts';
 import type { Drain } from '../clients/drain.ts';
 
 /**
@@ -41,11 +41,10 @@ export class SwitchMaster {
   /** Notes which members are missing. */
   check(now: number): void {
     const { cluster, missingSince } = this;
-    const { peers, ring, deadLinks, readiness, self } = cluster;
-    const mayJudge = reachesMajority(cluster) && !readiness.isStarting;
+    const { ring, readiness } = cluster;
+    const mayJudge = hasMajority(standingOf(cluster, now)) && !readiness.isStarting;
     // A node that other nodes still reach is not dead. One that signals that it is busy stays healthy.
-    const isMissing = (id: string) => id !== self && !peers.isHealthy(id) && deadLinks.relayTo(id) === undefined;
-    const missing = mayJudge ? ring.members.filter(isMissing) : [];
+    const missing = mayJudge ? ring.members.filter((id) => !reaches(cluster, id)) : [];
     for (const id of missingSince.keys()) if (!missing.includes(id)) missingSince.delete(id);
     for (const id of missing) if (!missingSince.has(id)) missingSince.set(id, now);
   }
@@ -67,8 +66,8 @@ export class SwitchMaster {
     const { log, channels } = this.server;
     log.info({ from: from.slice(0, 8), to: to.slice(0, 8) }, 'Sentinel clients are told to switch');
     // A Sentinel first reports that the former master is down, and some clients react to nothing else.
-    channels.tellAtSentinelPort('+sdown', (client) => `master ${this.messageFor(client, from)}`);
-    channels.tellAtSentinelPort('+switch-master', (client) => this.messageFor(client, from, to));
+    channels.subscribers.tellAtSentinelPort('+sdown', (client) => `master ${this.messageFor(client, from)}`);
+    channels.subscribers.tellAtSentinelPort('+switch-master', (client) => this.messageFor(client, from, to));
   }
 
   /** Returns Sentinel's message. Its addresses depend on whether the client uses TLS. */

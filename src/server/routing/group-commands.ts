@@ -246,6 +246,7 @@ export class GroupCommands {
     const placeholder = output.addPlaceholder(client);
     // The command's Pub/Sub messages are sent only when the connection's earlier replies are final.
     const turn = !runner.publisher.hasPublished ? null : isInternal(client) ? client.replyPlaceholder : placeholder;
+    if (runner.publisher.hasPublished) runner.publisher.setReply(placeholder);
     output.heldBytes += reply.length;
     const onOutcome = (isCommitted: boolean) => {
       output.heldBytes -= reply.length;

@@ -4,11 +4,12 @@
  * Invariant: no command of a session changes anything on this node once this node knows of the session's fence, or
  * while it could have missed that fence (`validation.ts`).
  */
+
+import { copyOf } from '../../base/bytes.ts';
 import { ReplyError, SESSION_OVER } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Fences } from '../../cluster/replication/fences.ts';
 import {
-  BEGUN,
   CLOSED,
   EMPTY_HANDED,
   FINAL,
@@ -21,11 +22,13 @@ import {
 import type { Command } from '../../commands/core/table.ts';
 import type { Client } from '../../connection/client.ts';
 import { EVERYTHING, NO_KEYS, recordedStamp, Session, type Stamp } from '../../connection/stamp.ts';
+import { sleep } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Outcome, Runner, SessionGate, Standing, Ticket } from '../execution/runner.ts';
+import { recordedReply } from '../forwarding/backup-reply.ts';
 import type { Holders } from './holders.ts';
 import { Notes } from './notes.ts';
-import { Validation } from './validation.ts';
+import { HOLD_MS, Validation } from './validation.ts';
 import { WithheldErrors } from './withheld-errors.ts';
 
 export const NOT_OFFERED = new ReplyError(
@@ -173,6 +176,7 @@ export class Gateway implements SessionGate {
   admit(client: Client, stamp: Stamp, command: Command, argv: Argv): Outcome {
     const { runner } = this;
     const { session } = stamp;
+    if (stamp.note === 'with reply') stamp.note = 'none';
     if (session === null ? this.records.fences.hasSession(stamp.tag, stamp.serial) : this.isFenced(session))
       return runner.refuseNow(client, SESSION_OVER);
     if (this.holders.isAlone) {
@@ -192,8 +196,7 @@ export class Gateway implements SessionGate {
     }
     if (standing === 'void') return command.mayReplicate ? this.turnAway(client, argv, session!) : 'run';
     // A script that flushes is rehearsed first.
-    const needsNote = stamp.note === 'needed' || (stamp.note === 'none' && client.progress?.isRehearsed);
-    if (!stamp.isCovered || !needsNote) return 'run';
+    if (!stamp.isCovered || stamp.note === 'made' || !client.progress?.isRehearsed) return 'run';
     this.leaveNote(client, argv);
     return 'wait';
   }
@@ -241,23 +244,53 @@ export class Gateway implements SessionGate {
     return 'wait';
   }
 
-  needsNote(stamp: Stamp, command: Command): boolean {
-    const { publisher, effects, keys, hasFlushed } = this.runner;
+  /** Returns true if the run that has just ended has published, and no write or earlier note shows that. */
+  private needsNote(stamp: Stamp, command: Command): boolean {
+    const { publisher, effects, keys, hasFlushed, groupGuard } = this.runner;
     if (!publisher.hasPublished || effects === null || !stamp.isCovered || stamp.note === 'made') return false;
-    const isLogged = this.runner.groupGuard.group !== null;
-    if (this.cluster === null || (this.holders.isAlone && !isLogged)) return false;
-    if (!command.usesAnyKey || keys.outbox!.count > 0 || hasFlushed) return false;
-    if (!this.holders.isAlone) {
-      stamp.note = 'needed';
-      return true;
-    }
-    this.records.replyCache.record(stamp.tag, stamp.serial, stamp.sequence, BEGUN, UNSURE);
-    return false;
+    if (this.cluster === null || (this.holders.isAlone && groupGuard.group === null)) return false;
+    return command.usesAnyKey && keys.outbox!.count === 0 && !hasFlushed;
+  }
+
+  /**
+   * Defers the reply from `start` on, and the messages, until the command's reads are confirmed and a majority has its
+   * note. The connection's later commands wait meanwhile, so that none of them overtakes it.
+   */
+  private replyAfterNote(stamp: Stamp, start: number): void {
+    const { runner } = this;
+    const { w } = runner.output;
+    const [effects, later, reply] = [runner.effects!, runner.deferred, copyOf(w.buf, start, w.pos)];
+    const isKept = later === null && stamp.keeps(reply.length);
+    const recorded = isKept ? recordedReply(reply, runner.publisher.published) : UNSURE;
+    const isConfirmed = Promise.withResolvers<void>();
+    later?.catch(() => {});
+    w.pos = start;
+    stamp.note = 'with reply';
+    runner.effects = [isConfirmed.resolve];
+    runner.deferred = isConfirmed.promise.then(async () => {
+      if (!(await this.insistOnNote(stamp, recorded))) throw SESSION_OVER;
+      runner.output.wake();
+      for (const run of effects) run();
+      return later ?? ((out) => out.rawBytes(reply));
+    });
+  }
+
+  /** Resolves with false if no majority takes the note for longer than a client needs to leave this node. */
+  private async insistOnNote(stamp: Stamp, reply: Buffer): Promise<boolean> {
+    const { clock, timers } = this.runner;
+    for (
+      const end = clock.monotonic() + HOLD_MS;
+      !(await this.notes!.leave(stamp, reply));
+      await sleep(timers, NOTE_RETRY_MS)
+    )
+      if (clock.monotonic() >= end) return false;
+    return true;
   }
 
   /** A node that is alone records each reply at once, because nothing can roll it back. A group has its receipts. */
   onRan(stamp: Stamp, command: Command, buf: Buffer, start: number, end: number): void {
     const { cluster, runner } = this;
+    if (this.needsNote(stamp, command)) this.replyAfterNote(stamp, start);
     if (!this.holders.isAlone || !(command.mayReplicate || command.keyed)) return;
     const { group } = runner.groupGuard;
     if (group !== null && cluster?.groups.at(group.slot)) return;

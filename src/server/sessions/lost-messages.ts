@@ -44,7 +44,7 @@ export function publishLostMessages({ server, table }: Runner, client: Client, r
       : messagesIn(verdicts[unit.last]);
     for (const [index, { channel, message }] of (messages ?? []).entries()) {
       const name = { session, sequence: sequenceOf(first + unit.last), index, isCopy: true };
-      server.channels.publish(CHANNEL, channel, message, { connection: client.id, stamp: client.stamp, name });
+      server.channels.outbox.publish(CHANNEL, channel, message, { connection: client.id, stamp: client.stamp, name });
     }
   }
   return verdicts.map((verdict) => (typeof verdict === 'string' ? verdict : decodeBackupReply(verdict).reply));

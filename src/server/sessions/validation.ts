@@ -12,7 +12,7 @@ import { ASK_VALIDATION } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { MIN_SESSION_FENCE_MS } from '../../cluster/replication/fences.ts';
 import type { Session } from '../../connection/stamp.ts';
-import { mayBeOutvoted, reachesMajority } from '../../services/failover/standing.ts';
+import { hasMajority, isNobodyBetterOff, standingOf } from '../../services/failover/standing.ts';
 import type { Runner, Standing } from '../execution/runner.ts';
 import type { Holders } from './holders.ts';
 
@@ -72,9 +72,11 @@ export class Validation {
   /** True if waiting helps no client: it has had its time to leave, or no other node has a majority either. */
   get isIsolated(): boolean {
     const { cluster, doubtedSince } = this;
-    if (doubtedSince === null || (this.isCurrent && reachesMajority(cluster))) return false;
-    const isLast = !reachesMajority(cluster) && !cluster.readiness.isStarting && !mayBeOutvoted(cluster);
-    return isLast || this.runner.clock.monotonic() - doubtedSince > HOLD_MS;
+    if (doubtedSince === null) return false;
+    const now = this.runner.clock.monotonic();
+    const standing = standingOf(cluster, now);
+    if (this.isCurrent && hasMajority(standing)) return false;
+    return isNobodyBetterOff(standing) || now - doubtedSince > HOLD_MS;
   }
 
   standingOf({ openedAt }: Session): Standing {
@@ -94,7 +96,7 @@ export class Validation {
     const { cluster, listener, attempt } = this;
     const now = this.runner.clock.monotonic();
     if (now - this.renewedAt > LEASE_MS) this.epoch = NO_EPOCH;
-    if (reachesMajority(cluster) && (this.isCurrent || !listener.isInUse)) this.doubtedSince = null;
+    if (hasMajority(standingOf(cluster, now)) && (this.isCurrent || !listener.isInUse)) this.doubtedSince = null;
     else this.doubtedSince ??= now;
     if (!listener.isInUse || (this.isCurrent && now - this.renewedAt < RENEW_MS)) return;
     if (attempt.epoch !== cluster.routes.epoch || (attempt.isOver && now - attempt.at >= RETRY_MS)) this.validate(now);

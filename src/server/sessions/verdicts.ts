@@ -4,6 +4,7 @@
  * Invariant: a request that may write gets `AGAIN` or `SKIPPED` only if every node that could know of its write has
  * reported, has forgotten nothing since the request was sent, and accepts no write of the session any more.
  */
+import { assert } from '../../base/assert.ts';
 import { hash32 } from '../../base/hash.ts';
 import { pushAt } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
@@ -11,6 +12,7 @@ import {
   CLOSED,
   EMPTY_HANDED,
   FINAL,
+  NOTED,
   provenReply,
   READ,
   type Recorded,
@@ -65,6 +67,7 @@ export function verdictsOf(units: readonly Unit[], evidence: Evidence): Verdict[
   const [written, read] = [new UsedKeys(evidence), new UsedKeys(evidence)];
   const verdicts: Verdict[] = [];
   for (const unit of units.toReversed()) {
+    assert(unit.last === units.at(-1)!.last - verdicts.length, 'the units cover the requests, each request once');
     const at = (position: number, offset = 0) => bySequence.get(sequenceOf(evidence.first + position) + offset) ?? [];
     let verdict: Verdict = 'AGAIN';
     if (evidence.first + unit.first <= begun) verdict = outcomeOf(unit, at, evidence);
@@ -75,6 +78,15 @@ export function verdictsOf(units: readonly Unit[], evidence: Evidence): Verdict[
       verdict = reply?.length ? reply : 'SKIPPED';
       if (verdict !== 'SKIPPED') read.add(unit);
     }
+    assert(
+      hasRun ||
+        unit.isBlocking ||
+        evidence.first + unit.first > begun ||
+        at(unit.last).every(({ kind }) => kind === READ),
+      'a request with a record of its effect does not run again',
+    );
+    assert(verdict !== 'REPUBLISH' || unit.keys.length === 0, 'only a request without keys is published again');
+    assert(typeof verdict === 'string' || verdict.length > 0, 'an unknown reply is no verdict');
     const records = at(unit.last).filter(({ kind, reply }) => kind <= FINAL && reply.length > 0);
     const isListed = typeof verdict !== 'string' && records.every((record) => record.written?.length);
     if (hasRun && isListed && records.length > 0) {
@@ -96,6 +108,7 @@ function outcomeOf(unit: Unit, at: (position: number, offset?: number) => Record
   if (own.some(({ kind }) => kind === EMPTY_HANDED)) return 'AGAIN';
   if (own.length === 0 && unit.effect === 'messages' && evidence.mayRepublish) return 'REPUBLISH';
   if (own.length === 0) return unit.effect === 'none' || wouldShow(unit, evidence.sentAt, evidence) ? 'AGAIN' : 'DOUBT';
+  if (own.every(({ kind }) => kind === NOTED)) return notedReplyOf(unit, own, evidence);
   const reply = replyOf(unit, own, evidence);
   if (reply === null || !unit.isBlocking) return reply ?? 'DOUBT';
   const putBack = effectsAt(unit.last, 1);
@@ -107,6 +120,12 @@ function outcomeOf(unit: Unit, at: (position: number, offset?: number) => Record
   const poppedAt = own.reduce((latest, record) => Math.min(latest, record.at), Number.POSITIVE_INFINITY);
   const mayBeBack = !wouldShow(unit, Math.max(evidence.sentAt, isInGroup ? poppedAt - 1 : poppedAt), evidence);
   return mayBeBack ? 'DOUBT' : splitDeadline(reply)[1];
+}
+
+/** A command may run again after its note, so a note counts only if no other run can have had an effect. */
+function notedReplyOf(unit: Unit, [{ reply }, ...others]: readonly Recorded[], evidence: Evidence): Verdict {
+  const isOnly = others.every((other) => other.reply.equals(reply)) && wouldShow(unit, evidence.sentAt, evidence);
+  return isOnly && reply.length > 0 ? reply : 'DOUBT';
 }
 
 /** Returns the reply that the records of one write prove, or null. */

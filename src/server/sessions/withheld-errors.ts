@@ -7,10 +7,12 @@
  *   instead.
  * - Otherwise the client gets the error, as it would without a session.
  */
+
 import * as errors from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { ReplyPlaceholder } from '../../connection/client.ts';
 import type { Session, Stamp } from '../../connection/stamp.ts';
+import { reaches } from '../../services/failover/standing.ts';
 import type { Runner } from '../execution/runner.ts';
 import { HOLD_MS, type Validation } from './validation.ts';
 
@@ -66,7 +68,7 @@ export class WithheldErrors {
     // A read that has failed only because this node has lost its ballot succeeds when it is sent again.
     const isLostRead = placeholder.replaces === 'read' && text.includes(errors.NO_GROUP_COORDINATOR.message);
     // So does a command whose coordinator has just returned, and still takes the other replicas for dead.
-    const isOutdated = TOO_FEW.has(text) && this.areAllHealthy;
+    const isOutdated = TOO_FEW.has(text) && this.reachesAll;
     placeholder.isWithheld = placeholder.stamp!.wasWithheld = true;
     const at = this.runner.clock.monotonic();
     this.withheld.push({ placeholder, error, wantsVerdict: DOUBTS.has(text) || isLostRead || isOutdated, at });
@@ -98,12 +100,11 @@ export class WithheldErrors {
   /** Returns true if the loss of the connection would leave neither this request nor a later one in doubt. */
   private canBeSettled({ sequence, session }: Stamp): boolean {
     if (session!.lastUncovered >= sequence) return false;
-    return session!.lastOrdinary < sequence || this.areAllHealthy;
+    return session!.lastOrdinary < sequence || this.reachesAll;
   }
 
-  private get areAllHealthy(): boolean {
-    const { ring, peers } = this.cluster;
-    return [...ring.owners].every((id) => peers.isHealthy(id));
+  private get reachesAll(): boolean {
+    return [...this.cluster.ring.owners].every((id) => reaches(this.cluster, id));
   }
 }
 

@@ -12,7 +12,7 @@
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
-import { hasLostMajority, lacksPeersForWrites } from './standing.ts';
+import { hasMajority, lacksPeersForWrites, standingOf } from './standing.ts';
 
 /** A node is cut off when it has been without a majority, and has refused all writes, for this many ms. */
 export const CUT_OFF_MS = 2000;
@@ -39,11 +39,21 @@ export class Referral {
     this.reason = 'stopping';
   }
 
+  /** True unless more than half of the members are unreachable without having announced a stop. */
+  private get isExplainedByStops(): boolean {
+    const { ring, peers, stopping } = this.cluster;
+    return 2 * ring.members.filter((id) => !peers.isHealthy(id) && !stopping.has(id)).length <= ring.members.length;
+  }
+
   /** Checks whether this node is cut off. Returns true if it has just begun to refer its clients for that reason. */
   update(now: number): boolean {
     const { cluster } = this;
     if (this.reason === 'stopping') return false;
-    if (!hasLostMajority(cluster) || !lacksPeersForWrites(cluster, this.keys.groups)) {
+    if (
+      hasMajority(standingOf(cluster, now)) ||
+      this.isExplainedByStops ||
+      !lacksPeersForWrites(cluster, this.keys.groups)
+    ) {
       this.reason = this.refusesSince = this.referredAt = null;
       return false;
     }

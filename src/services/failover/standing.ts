@@ -1,5 +1,5 @@
 /**
- * Answers the questions that decide where clients belong: whether this node reaches a majority, whether it can write,
+ * Answers the questions that decide where clients belong: where this node stands in its cluster, whether it can write,
  * and which node takes over another node's clients. The functions only read this node's view of its cluster.
  */
 import { HEARTBEAT_MS } from '../../cluster/bus/failure-detector.ts';
@@ -10,36 +10,61 @@ import type { KeyGroups } from '../../ring/key-groups.ts';
 
 type ClusterView = Pick<Cluster, 'ring' | 'peers' | 'stopping'>;
 
-function areMajority({ ring }: ClusterView, counts: (id: string) => boolean): boolean {
-  return 2 * ring.members.filter(counts).length > ring.members.length;
-}
-
-/** Returns true if more than half of the members are healthy, counting this node. */
-export function reachesMajority(cluster: ClusterView): boolean {
-  return areMajority(cluster, (id) => cluster.peers.isHealthy(id));
-}
+/**
+ * What this node knows of a member.
+ *
+ * - `self`: it is this node.
+ * - `heard`: it is healthy, and has just sent something.
+ * - `quiet`: it is healthy, but has sent nothing for two heartbeats, so it may be suspected next.
+ * - `relayed`: only its link is down, because other nodes reach it, or may yet say so.
+ * - `silent`: no node that this one reaches hears it. It may still run.
+ * - `gone`: its machine refuses connections, so its process has ended.
+ */
+export type MemberState = 'self' | 'heard' | 'quiet' | 'relayed' | 'silent' | 'gone';
 
 /**
- * Returns true if this node has lost a member, and has not heard from any other for two heartbeats. A node that is cut off
- * suspects its peers one after the other, and must not blame the first of them meanwhile.
+ * Where this node stands in its cluster.
+ *
+ * - `majority`: it reaches more than half of the members, counting itself.
+ * - `fading`: it still does, but has lost a member and hears no other. A node that is cut off suspects its peers one
+ *   after the other, and must not blame the first of them meanwhile.
+ * - `unknown`: it has no majority, but has just started or stalled, and so knows nothing about its peers.
+ * - `cut-off`: it has no majority, and another node may have one. Its clients are better off there.
+ * - `minority`: no node can have a majority.
+ * - `last`: the processes of all other members have ended.
  */
-export function mayBeCutOff({ ring, peers }: ClusterView, now: number): boolean {
-  const hasJustSpoken = (id: string) => now - (peers.detector.heardAt(id) ?? 0) <= 2 * HEARTBEAT_MS;
-  const healthy = ring.members.filter((id) => peers.isHealthy(id));
-  return healthy.length < ring.members.length && !healthy.some((id) => id !== peers.self && hasJustSpoken(id));
+export type Standing = 'majority' | 'fading' | 'unknown' | 'cut-off' | 'minority' | 'last';
+
+/** Decides whether this node has a majority, is the one that is cut off, or is all that its clients have. */
+export function standingAmong(members: readonly MemberState[], isStarting: boolean): Standing {
+  const count = (...states: MemberState[]) => members.filter((state) => states.includes(state)).length;
+  const healthy = count('self', 'heard', 'quiet');
+  if (2 * healthy > members.length) return healthy < members.length && count('heard') === 0 ? 'fading' : 'majority';
+  if (isStarting) return 'unknown';
+  // The node that relays has more links than this one.
+  if (count('relayed') > 0 || 2 * count('silent', 'quiet') > members.length) return 'cut-off';
+  return count('self', 'gone') === members.length ? 'last' : 'minority';
 }
 
-/** Returns true if more than half of the members are unreachable without having announced a stop. */
-export function hasLostMajority(cluster: ClusterView): boolean {
-  return areMajority(cluster, (id) => !cluster.peers.isHealthy(id) && !cluster.stopping.has(id));
+export const hasMajority = (standing: Standing) => standing === 'majority' || standing === 'fading';
+/** Returns true if this node has no majority, and its clients would find none at another node either. */
+export const isNobodyBetterOff = (standing: Standing) => standing === 'minority' || standing === 'last';
+
+/** @param now a monotonic time in ms */
+export function standingOf(cluster: Cluster, now: number): Standing {
+  const { ring, peers, deadLinks, readiness } = cluster;
+  const stateOf = (id: string): MemberState => {
+    if (id === peers.self) return 'self';
+    if (peers.isHealthy(id)) return now - (peers.detector.heardAt(id) ?? 0) <= 2 * HEARTBEAT_MS ? 'heard' : 'quiet';
+    if (peers.byId.get(id)?.isGone) return 'gone';
+    return deadLinks.isProbing || deadLinks.relayTo(id) !== undefined ? 'relayed' : 'silent';
+  };
+  return standingAmong(ring.members.map(stateOf), readiness.isStarting);
 }
 
-/** Returns true if the members that this node has lost, and that may still run, are enough to elect a master. */
-export function mayBeOutvoted(cluster: Cluster): boolean {
-  const { peers, deadLinks, readiness } = cluster;
-  const isBeyondReach = (id: string) => !peers.isHealthy(id) && deadLinks.relayTo(id) === undefined;
-  // After a start or a stall, a node knows nothing about its peers.
-  return !readiness.isStarting && areMajority(cluster, (id) => isBeyondReach(id) && !peers.byId.get(id)?.isGone);
+/** Returns true if this node reaches a member, directly or through another node. */
+export function reaches({ peers, deadLinks }: Pick<Cluster, 'peers' | 'deadLinks'>, id: string): boolean {
+  return peers.isHealthy(id) || deadLinks.relayTo(id) !== undefined;
 }
 
 /**

@@ -1,15 +1,14 @@
 /**
  * Tracks the endpoint at which clients reach each node: its address, its plain or TLS port, and its host name.
  *
- * Gossip carries only one client address, with the plain port. A node that has a TLS port or a host name sends them to
- * each peer when a link comes up, and whenever they change. The values last only as long as that link, because a node
- * that restarts without them sends nothing.
+ * Gossip carries only one client address, with the plain port. A node that has a TLS port or a host name tells them
+ * to its peers (`cluster/events/peer-fact`).
  */
+
 import { hostAndPort } from '../../base/address.ts';
-import type { Link } from '../../cluster/bus/link.ts';
-import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_ENDPOINT } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { PeerFact } from '../../cluster/events/peer-fact.ts';
 import type { Config } from '../../config/config.ts';
 import type { Connection } from '../../ports/transport.ts';
 
@@ -40,31 +39,23 @@ export interface Endpoint extends Announced {
 export class Endpoints {
   private readonly config: Config;
   private readonly cluster: ClusterView | null;
-  private readonly announcedByPeers = new Map<string, Announced & { link: Link | null }>();
+  /** Null on a node without a cluster. */
+  readonly announced: PeerFact<typeof TELL_ENDPOINT.question> | null;
 
   constructor(config: Config, cluster: ClusterView | null) {
     this.config = config;
     this.cluster = cluster;
-    if (cluster === null) return;
-    cluster.rpc.on(TELL_ENDPOINT, (peer, endpoint) => {
-      this.announcedByPeers.set(peer.id, { ...endpoint, link: peer.link });
-    });
+    this.announced =
+      cluster &&
+      new PeerFact(
+        { rpc: cluster.rpc, type: TELL_ENDPOINT, timeoutMs: TELL_MS },
+        {
+          peers: () => cluster.peers.byId.values(),
+          own: () => (this.own.tlsPort > 0 || this.own.hostname !== '' ? this.own : undefined),
+        },
+      );
     for (const name of ['cluster-announce-hostname', 'cluster-announce-tls-port'])
-      this.config.onChange(name, () => {
-        for (const peer of cluster.peers.byId.values()) this.tell(peer);
-      });
-  }
-
-  /** Sends this node's TLS port and host name, if any, to a peer that has a new link or is reachable again. */
-  announceTo(peer: Peer): void {
-    if (this.announcedByPeers.get(peer.id)?.link !== peer.link) this.announcedByPeers.delete(peer.id);
-    const { tlsPort, hostname } = this.own;
-    if (tlsPort > 0 || hostname !== '') this.tell(peer);
-  }
-
-  private tell(peer: Peer): void {
-    // A failure is ignored, because the values are sent again when the peer is next reachable.
-    this.cluster!.rpc.call(peer, TELL_ENDPOINT, this.own, TELL_MS).catch(() => {});
+      config.onChange(name, () => void this.announced?.tell(this.own));
   }
 
   private get own(): Announced {
@@ -92,7 +83,7 @@ export class Endpoints {
     const { self } = this.cluster!;
     const { client, bus } = this.addresses(id);
     const { host: ip, port } = hostAndPort(client);
-    let announced = id === self ? this.own : this.announcedByPeers.get(id);
+    let announced = id === self ? this.own : this.announced!.heard.get(id);
     if (announced === undefined) {
       // Port 0 means that the node has only TLS. It has not sent its port, so assume that a node on another machine
       // uses the same TLS port as this node.

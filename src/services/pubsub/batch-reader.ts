@@ -3,7 +3,8 @@
  * it has no subscriber. So the reader is a cursor, which makes objects and texts only for the messages that are wanted.
  */
 import { ByteReader, textOf } from '../../base/bytes.ts';
-import { type MessageName, NameReader } from './repeats.ts';
+import type { MessageName } from '../../base/repeats.ts';
+import { NameReader } from './message-names.ts';
 
 export interface Relayed {
   readonly origin: string;
@@ -14,12 +15,16 @@ export interface Relayed {
   readonly name: MessageName | null;
 }
 
-export class BatchReader {
-  /** The batch has all of its origin's messages above `previous`, up to `last`. */
-  readonly previous: number;
-  readonly last: number;
-  /** True if a message of the batch has a name. */
-  readonly isNamed: boolean;
+/** Reads the header of a batch. It has all of its origin's messages above `previous`, up to `last`. */
+export function openBatch(buf: Buffer, start = 0, end = buf.length) {
+  const r = new ByteReader(buf, start, end);
+  const previous = r.u53();
+  return { previous, last: r.u53(), isNamed: r.u8() === 1, messages: new MessageReader(r, previous) };
+}
+
+export class MessageReader {
+  /** The numbers of the messages count from this one. */
+  private readonly previous: number;
   private readonly r: ByteReader;
   private readonly names = new NameReader();
   // The following fields describe the current message. Its channel and text are ranges of the frame.
@@ -31,11 +36,20 @@ export class BatchReader {
   private textEnd = 0;
   private hasName = false;
 
-  constructor(buf: Buffer, start = 0, end = buf.length) {
-    const r = (this.r = new ByteReader(buf, start, end));
-    this.previous = r.u53();
-    this.last = r.u53();
-    this.isNamed = r.u8() === 1;
+  /** @param session the session of the last name before the reader's position */
+  constructor(r: ByteReader, previous: number, session = '') {
+    this.r = r;
+    this.previous = previous;
+    this.names.session = session;
+  }
+
+  /** The position behind the current message. */
+  get pos(): number {
+    return this.r.pos;
+  }
+
+  get channel(): string {
+    return textOf(this.r.buf, this.channelAt, this.channelEnd);
   }
 
   /** Moves to the next message. Returns false if there is none. */
@@ -63,8 +77,7 @@ export class BatchReader {
 
   /** Returns the current message as an object of its own. */
   message(origin: string): Relayed {
-    const { number, connection, r } = this;
-    const channel = textOf(r.buf, this.channelAt, this.channelEnd);
+    const { number, connection, channel, r } = this;
     const message = textOf(r.buf, this.textAt, this.textEnd);
     return { origin, number, connection, channel, message, name: this.hasName ? this.names.copy() : null };
   }

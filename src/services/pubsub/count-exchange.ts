@@ -5,15 +5,18 @@
  * A node sends the counts that have changed at the end of a tick, and all its counts on each new link. The confirmation
  * of a subscription waits until the reachable members have its count. Nothing waits for the nodes of other sites.
  */
-import { type ByteReader, type ByteWriter, writeList } from '../../base/bytes.ts';
+
+import type { Output } from '../../base/codec.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_SUBSCRIBERS } from '../../cluster/bus/rpc-types.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { PeerFact } from '../../cluster/events/peer-fact.ts';
 import { OutputGate } from '../../connection/output-gate.ts';
 import { KINDS, type Kind } from '../../connection/subscriptions.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import type { RemoteSubscribers } from './remote-subscribers.ts';
+import type { Subscribers } from './subscribers.ts';
 
 /** A peer that does not confirm a subscription within this time is not waited for, in ms. */
 const CONFIRM_MS = 1000;
@@ -23,18 +26,17 @@ const CONFIRM_MS = 1000;
  */
 const SILENT_MS = 300_000;
 
+type Report = Output<typeof TELL_SUBSCRIBERS.question>;
+
 export interface CountExchangeDeps {
   readonly cluster: Pick<Cluster, 'status' | 'peers' | 'rpc' | 'ring' | 'startupGate' | 'sleep'> | null;
   readonly sites: SiteLinks | null;
   /** The linked nodes of other sites. */
   readonly sitePeers: ReadonlySet<Peer>;
   readonly remote: RemoteSubscribers;
+  readonly subscribers: Pick<Subscribers, 'byName' | 'countOf'>;
   readonly timers: Pick<Timers, 'endOfTick'>;
   monotonic(): number;
-  /** Returns the names of a kind that have subscribers on this node. */
-  namesHere(kind: Kind): Iterable<string>;
-  /** Returns the number of this node's subscribers of exactly this name. */
-  countHere(kind: Kind, name: string): number;
   /** Called when a peer has sent counts. */
   onRemoteChange(): void;
 }
@@ -44,15 +46,31 @@ export class CountExchange {
   private readonly changedNames: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
   /** The gate that opens when the other nodes know the counts of `changedNames`. Null if there are none. */
   private countsKnown: OutputGate | null = null;
+  /** The counts on the bus of this site, and on that between the sites. Each is null without its bus. */
+  private readonly inSite: PeerFact<typeof TELL_SUBSCRIBERS.question> | null;
+  private readonly betweenSites: PeerFact<typeof TELL_SUBSCRIBERS.question> | null;
   private readonly deps: CountExchangeDeps;
 
   constructor(deps: CountExchangeDeps) {
+    const { cluster, sites, sitePeers, subscribers } = deps;
     this.deps = deps;
+    const factOn = (rpc: Cluster['rpc'], peers: () => Iterable<Peer>) =>
+      new PeerFact(
+        { rpc, type: TELL_SUBSCRIBERS, timeoutMs: CONFIRM_MS },
+        {
+          peers,
+          own: () => this.reportOn(subscribers.byName, true),
+          onHeard: (peer, report) => this.onReport(peer, report),
+          isMerged: true,
+        },
+      );
+    this.inSite = cluster && factOn(cluster.rpc, () => cluster.peers.byId.values());
+    this.betweenSites = sites && factOn(sites.bus.rpc, () => sitePeers);
   }
 
-  /** Accepts the counts that arrive on a bus, which is that of this site or that between the sites. */
-  listenTo(rpc: Cluster['rpc']): void {
-    rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
+  /** Sends all counts, even if there are none. */
+  onLinkUp(peer: Peer): void {
+    (this.deps.sitePeers.has(peer) ? this.betweenSites : this.inSite)!.greet(peer);
   }
 
   /**
@@ -75,45 +93,28 @@ export class CountExchange {
     const cluster = this.deps.cluster!;
     const gate = this.countsKnown!;
     this.countsKnown = null;
-    const names = this.changedNames.map((set) => [...set]);
+    const report = this.reportOn(this.changedNames, false);
     for (const set of this.changedNames) set.clear();
-    for (const peer of this.deps.sitePeers) void this.sendCounts(peer, names, false);
-    const responses: Promise<unknown>[] = [];
-    for (const peer of cluster.peers.byId.values()) {
-      if (!peer.mayAnswer) continue;
-      const response = this.sendCounts(peer, names, false);
-      if (peer.state === 'alive') responses.push(response);
-    }
-    // Each new link carries all counts (`sendAll`), ahead of the requests that the startup gate waits for.
+    void this.betweenSites?.tell(report);
+    const responses = [this.inSite!.tell(report)];
+    // Each new link carries all counts, ahead of the requests that the startup gate waits for.
     const { startupGate } = cluster;
     if (startupGate.awaitsFirstLinks) responses.push(Promise.race([startupGate.opened, cluster.sleep(CONFIRM_MS)]));
     void Promise.all(responses).then(() => gate.open());
   }
 
-  /** Sends all subscriber counts, even if there are none, to a peer that has a new link or is reachable again. */
-  sendAll(peer: Peer): void {
-    const names = KINDS.map((kind) => [...this.deps.namesHere(kind)]);
-    void this.sendCounts(peer, names, true);
+  private reportOn(names: readonly { keys(): Iterable<string> }[], isWhole: boolean): Report {
+    const [channels, patterns, shards] = KINDS.map((kind) =>
+      Array.from(names[kind].keys(), (name): [string, number] => [name, this.deps.subscribers.countOf(kind, name)]),
+    );
+    return { isWhole, channels, patterns, shards };
   }
 
-  private sendCounts(peer: Peer, names: readonly (readonly string[])[], whole: boolean): Promise<unknown> {
-    const fill = (w: ByteWriter) => {
-      w.u8(whole ? 1 : 0);
-      for (const kind of KINDS)
-        writeList(w, names[kind], (name) => {
-          w.str(name);
-          w.varint(this.deps.countHere(kind, name));
-        });
-    };
-    const { rpc } = this.deps.sitePeers.has(peer) ? this.deps.sites!.bus : this.deps.cluster!;
-    // A failure is ignored, because the peer gets all counts when it is reachable again.
-    return rpc.call(peer, TELL_SUBSCRIBERS, fill, CONFIRM_MS).catch(() => {});
-  }
-
-  private onCounts(peer: Peer, r: ByteReader): void {
+  private onReport(peer: Peer, { isWhole, channels, patterns, shards }: Report): void {
     const { remote } = this.deps;
-    if (r.u8() === 1) remote.forget(peer);
-    for (const kind of KINDS) for (let n = r.varint(); n > 0; n--) remote.set(peer, kind, r.str(), r.varint());
+    if (isWhole) remote.forget(peer);
+    const counts = [channels, patterns, shards];
+    for (const kind of KINDS) for (const [name, count] of counts[kind]) remote.set(peer, kind, name, count);
     this.deps.onRemoteChange();
   }
 

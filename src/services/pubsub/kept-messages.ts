@@ -27,7 +27,7 @@ export interface Batch {
   /** The position of the frame (`message-relay.ts`) in the queue of frames, and its length in bytes. */
   readonly position: number;
   readonly length: number;
-  /** The numbers of the messages that this node has had before (`repeats.ts`), or null. */
+  /** The numbers of the messages that this node has had before (`base/repeats`), or null. */
   readonly repeats: ReadonlySet<number> | null;
 }
 
@@ -51,6 +51,8 @@ export class KeptMessages {
   /** The batches in the order of their arrival. The first `dropped` of them are gone. */
   private batches: (Batch | null)[] = [];
   private dropped = 0;
+  /** The number of batches that have been kept since the start. A batch's *serial* is the number of those before it. */
+  endSerial = 0;
   private readonly frames = new ByteQueue();
   private bytes = 0;
   private readonly budget: Budget;
@@ -82,12 +84,22 @@ export class KeptMessages {
     while (MAX_KEPT_BYTES.countIf(this.bytes + bytes > maxBytes)) this.dropOldest(true);
     const position = this.frames.append(buf, start, end);
     this.batches.push({ origin, previous, last, at, position, length: end - start, repeats });
+    this.endSerial++;
     this.count(bytes);
   }
 
-  /** Returns a copy of a batch's frame. The batch must still be kept. */
-  frameOf({ position, length }: Batch): Buffer {
-    return this.frames.read(position, length);
+  get firstSerial(): number {
+    return this.endSerial - this.batches.length + this.dropped;
+  }
+
+  /** Returns the batch with this serial, or null if it has been dropped. */
+  at(serial: number): Batch | null {
+    return this.batches[serial - this.endSerial + this.batches.length] ?? null;
+  }
+
+  /** Returns a copy of a batch's frame, or of its bytes [start, end). The batch must still be kept. */
+  frameOf({ position, length }: Batch, start = 0, end = length): Buffer {
+    return this.frames.read(position + start, end - start);
   }
 
   /** Notes that this node lacks the message of an origin with this number. */
@@ -122,16 +134,15 @@ export class KeptMessages {
     this.budget.add(bytes);
   }
 
-  /** Returns the batches that have messages beyond the given number of their origin, in the order of their arrival. */
-  beyond(numbers: ReadonlyMap<string, number>): Batch[] {
-    const wanted = new Map([...numbers].filter(([origin, number]) => this.streams.get(origin)!.latest > number));
+  /** Returns the batches of an origin that have messages beyond a number, in their order. */
+  beyond(origin: string, number: number): Batch[] {
     const found: Batch[] = [];
-    for (let i = this.batches.length - 1; i >= this.dropped && wanted.size > 0; i--) {
+    let isWanted = this.streams.get(origin)!.latest > number;
+    for (let i = this.batches.length - 1; i >= this.dropped && isWanted; i--) {
       const batch = this.batches[i]!;
-      const number = wanted.get(batch.origin);
-      if (number === undefined) continue;
+      if (batch.origin !== origin) continue;
       if (batch.last > number) found.push(batch);
-      if (batch.previous <= number) wanted.delete(batch.origin);
+      isWanted = batch.previous > number;
     }
     return found.reverse();
   }

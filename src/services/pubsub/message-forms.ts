@@ -1,8 +1,8 @@
 /** Encodes a Pub/Sub message, for subscribers and for the bus. */
 import { type ByteReader, type ByteWriter, copyOf } from '../../base/bytes.ts';
+import type { MessageName } from '../../base/repeats.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
-import type { MessageName } from './repeats.ts';
 
 /** A message of up to this many bytes is copied from a shared writer, which is cheaper than a writer of its own. */
 const SHORT_BYTES = 2048;

@@ -5,18 +5,30 @@
  * MESSAGES carries a batch of the sender: u53 previous, u53 last, u8 1 if a message has a name, and its messages. Each
  * is a varint with its number less `previous`, the varint connection, the channel, the text, and its name.
  *
+ * An origin that can't reach a member asks its other peers to *pass on* its batches. Each of them sends a batch to that
+ * member before it acknowledges the batch, and so before any message that the same publisher may later send there.
+ *
  * Invariant: a node takes each origin's batches in order, and skips one only if the peer that it asks has dropped it.
  */
 
 import { ByteReader, ByteWriter, putU53 } from '../../base/bytes.ts';
-import { bytesFor, type Output } from '../../base/codec.ts';
+import type { Output } from '../../base/codec.ts';
+import type { MessageName, Repeats } from '../../base/repeats.ts';
 import type { Link } from '../../cluster/bus/link.ts';
-import { ASK_MESSAGES, MESSAGES, MESSAGES_HELD, OLD_MESSAGES, sendMessage } from '../../cluster/bus/messages.ts';
+import {
+  ASK_MESSAGES,
+  MESSAGES,
+  MESSAGES_HELD,
+  OLD_MESSAGES,
+  PASS_ON,
+  sendMessage,
+} from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { BatchReader, type Relayed } from './batch-reader.ts';
+import { PeerFact } from '../../cluster/events/peer-fact.ts';
+import { openBatch, type Relayed } from './batch-reader.ts';
 import type { KeptMessages, Stream } from './kept-messages.ts';
-import { type MessageName, type Repeats, writeName } from './repeats.ts';
+import { writeName } from './message-names.ts';
 
 /** A node tells its peers what it has at this interval in ms, if that has changed. It asks after twice that time. */
 const TELL_MS = 100;
@@ -52,20 +64,17 @@ interface Holdings {
   readonly numbers: Map<string, number>;
   /** The callbacks of `whenCaughtUp`, each with the number of the peer's own messages that it waits for. */
   readonly waiting: { number: number; then: () => void }[];
-  /**
-   * The origins whose new batches the peer passes on to this node, and this node to the peer. Such a batch travels before
-   * its publisher has the reply, so the messages that this publisher sends at its next node can't overtake it.
-   */
-  readonly gives: Set<string>;
-  readonly wants: Set<string>;
+  /** The origins whose new batches this node passes on to the peer, because the origin or the peer has asked for that. */
+  readonly passedOn: Set<string>;
+  readonly wanted: Set<string>;
 }
 
 export class MessageRelay {
   readonly own: Stream;
   /** A second node has had this node's messages up to this number. */
   private copiedUpTo = 0;
-  /** The last of this node's messages whose publisher will not publish it again, even if no other node has it. */
-  finalUpTo = 0;
+  /** The last of this node's messages that was confirmed to its publisher although no other node may have it. */
+  confirmedUpTo = 0;
   /** The open batch: its frame, when it was begun, its last number, and the numbers that this node has had before. */
   private readonly w = new ByteWriter();
   private open: { at: number; last: number; repeats: Set<number> | null } | null = null;
@@ -77,18 +86,33 @@ export class MessageRelay {
   /** For each origin of which a peer had more at the last round, what this node had then. */
   private stalled = new Map<string, number>();
   private linked = { epoch: -1, peers: [] as Peer[] };
-  private told = '';
+  /** What the peers were last told that this node has, by origin. */
+  private told = new Map<string, number>();
+  /** These two are null on a node without a cluster. */
+  private readonly held: PeerFact<typeof MESSAGES_HELD.payload> | null = null;
+  private readonly unreached: PeerFact<typeof PASS_ON.payload> | null = null;
+  /** The members to which the peers pass this node's messages on. */
+  private skipped: readonly string[] = [];
   private roundAt = 0;
   private readonly deps: RelayDeps;
 
   constructor(deps: RelayDeps) {
     this.deps = deps;
     this.own = deps.kept.streamOf(deps.self, deps.firstNumber);
-    const messages = deps.cluster?.messages;
-    messages?.onInPlace(MESSAGES, (peer, buf, start, end) => this.onMessages(peer, buf, start, end));
-    messages?.on(MESSAGES_HELD, (peer, held) => this.onHeld(peer, held));
-    messages?.on(ASK_MESSAGES, (peer, { origin, beyond }) => this.onAsked(peer, origin, beyond));
-    messages?.on(OLD_MESSAGES, (_, response) => this.onOldMessages(response));
+    if (deps.cluster === null) return;
+    const { messages } = deps.cluster;
+    const peers = () => this.peers();
+    this.held = new PeerFact(
+      { messages, type: MESSAGES_HELD },
+      { peers, own: () => this.numbers(), onHeard: (peer, held) => this.onHeld(peer, held), isMerged: true },
+    );
+    this.unreached = new PeerFact(
+      { messages, type: PASS_ON },
+      { peers, own: () => (this.skipped.length > 0 ? this.skipped : undefined), onHeard: () => this.reviewPassingOn() },
+    );
+    messages.onInPlace(MESSAGES, (peer, buf, start, end) => this.onMessages(peer, buf, start, end));
+    messages.on(ASK_MESSAGES, (peer, { origin, beyond }) => this.onAsked(peer, origin, beyond));
+    messages.on(OLD_MESSAGES, (peer, response) => this.onOldMessages(peer, response));
   }
 
   /** Returns the peers that have a link. */
@@ -158,6 +182,14 @@ export class MessageRelay {
     if (number > this.copiedUpTo) this.deps.onCopied((this.copiedUpTo = number));
   }
 
+  /** Asks the peers to pass this node's messages on to these members, and to no others. */
+  askToPassOn(members: readonly string[]): void {
+    if (members.join() === this.skipped.join()) return;
+    this.skipped = members;
+    void this.unreached!.tell(members);
+    this.deps.wake();
+  }
+
   // ------------------------------------------------------------------ the messages of other nodes
 
   private holdingsOf(peer: Peer): Holdings {
@@ -166,8 +198,8 @@ export class MessageRelay {
       link: peer.link!,
       numbers: new Map(),
       waiting: [],
-      gives: new Set(),
-      wants: new Set(),
+      passedOn: new Set(),
+      wanted: new Set(),
     }));
   }
 
@@ -176,20 +208,14 @@ export class MessageRelay {
     const [previous, last] = [r.u53(), r.u53()];
     this.holdingsOf(peer).numbers.set(peer.id, last);
     const { latest } = this.deps.kept.streamOf(peer.id, previous);
-    if (previous > latest) {
-      this.ask(peer.id);
-      return;
-    }
-    this.take(peer.id, null, buf, start, end);
-    for (const { link, gives } of this.holdings.values())
-      if (last >= latest && gives.delete(peer.id)) this.sendAsk(link, peer.id, null);
+    if (previous > latest) this.ask(peer.id);
+    else this.take(peer.id, null, buf, start, end);
   }
 
   /** Delivers and keeps a batch, unless this node has it. @param ageMs null if the batch comes straight from its origin */
   private take(origin: string, ageMs: number | null, buf: Buffer, start: number, end: number): void {
     const { deps } = this;
-    const batch = new BatchReader(buf, start, end);
-    const { previous, last, isNamed } = batch;
+    const { previous, last, isNamed, messages: batch } = openBatch(buf, start, end);
     if (last <= deps.kept.streams.get(origin)!.latest) return;
     const at = deps.monotonic() - (ageMs ?? 0);
     const isHeard = deps.hasSubscribers();
@@ -197,12 +223,31 @@ export class MessageRelay {
     let repeats: Set<number> | null = null;
     while ((isNamed || isHeard) && batch.next()) {
       const { name } = batch;
-      if (name !== null && deps.repeats.isRepeat(name)) (repeats ??= new Set()).add(batch.number);
+      if (name !== null && deps.repeats.isRepeat(name, origin, batch.number)) (repeats ??= new Set()).add(batch.number);
       else if (isHeard) deps.deliver(batch.message(origin), lateAt);
     }
     deps.kept.add({ origin, previous, last, at, repeats }, buf, start, end);
-    for (const { link, wants } of this.holdings.values())
-      if (wants.has(origin)) this.sendOld(link, origin, ageMs ?? 0, buf.subarray(start, end));
+    for (const { link, passedOn, wanted } of this.holdings.values())
+      if (passedOn.has(origin) || wanted.has(origin)) this.sendOld(link, origin, ageMs ?? 0, buf.subarray(start, end));
+  }
+
+  /** Begins and ends the passing on of batches, as their origins have asked. It begins with those that a peer may lack. */
+  private reviewPassingOn(): void {
+    const { heard } = this.unreached!;
+    const { cluster, kept } = this.deps;
+    for (const [origin, members] of heard) {
+      const peer = cluster!.peers.get(origin);
+      if (members.length === 0 || peer.link === null) this.unreached!.forget(peer);
+    }
+    for (const [peer, { link, numbers, passedOn }] of this.holdings) {
+      const isDue = (origin: string) => peer.mayAnswer && !!heard.get(origin)?.includes(peer.id);
+      for (const origin of passedOn) if (!isDue(origin)) passedOn.delete(origin);
+      for (const origin of heard.keys()) {
+        if (passedOn.has(origin) || !isDue(origin) || !numbers.has(origin) || !kept.streams.has(origin)) continue;
+        passedOn.add(origin);
+        this.sendBeyond(link, origin, numbers.get(origin)!);
+      }
+    }
   }
 
   /** Calls back when this node has taken all batches that the peer has sent so far, unless their link ends first. */
@@ -215,17 +260,16 @@ export class MessageRelay {
 
   // ------------------------------------------------------------------ catching up
 
-  /** Tells a peer what this node has, because its link is new. */
-  onPeerBack(peer: Peer): void {
+  onLinkUp(peer: Peer): void {
     this.seal();
-    this.tell([peer]);
+    this.held!.onLinkUp(peer);
+    this.unreached!.onLinkUp(peer);
+    this.deps.wake();
   }
 
-  private tell(peers: Iterable<Peer>): void {
-    const held = Array.from(this.deps.kept.streams, ([origin, { latest }]) => [origin, latest] as const);
-    const bytes = bytesFor(MESSAGES_HELD.payload, held);
-    for (const { link } of peers) link?.send(MESSAGES_HELD.kind, bytes, 0, bytes.length);
-    this.deps.wake();
+  /** Returns the number up to which this node has the messages of each origin. */
+  private numbers(): Map<string, number> {
+    return new Map(this.deps.kept.streams.entries().map(([origin, { latest }]) => [origin, latest]));
   }
 
   private onHeld(peer: Peer, held: Output<typeof MESSAGES_HELD.payload>): void {
@@ -236,6 +280,7 @@ export class MessageRelay {
       else if (origin === peer.id || cluster!.ring.isMember(origin)) kept.streamOf(origin, number);
       numbers.set(origin, number);
     }
+    if (this.unreached!.heard.size > 0) this.reviewPassingOn();
   }
 
   /** Notes how far a peer has this node's messages, which may be those of an earlier process. */
@@ -251,20 +296,16 @@ export class MessageRelay {
   /**
    * Asks for the messages of an origin that a peer has and this node lacks. The peer with the fewest comes first,
    * because an origin that has restarted is ahead of all, and has none of its earlier messages.
-   * @param isCutOff true if this node does not hear the origin, and so asks even before it lacks anything
    */
-  private ask(origin: string, isCutOff = false): void {
+  private ask(origin: string): void {
     const { kept, monotonic } = this.deps;
+    if (this.asked.has(origin)) return;
     const { latest } = kept.streams.get(origin)!;
     const numberAt = ([, { numbers }]: [Peer, Holdings]) => numbers.get(origin) ?? -1;
     const holders = [...this.holdings].filter((one) => one[0].link === one[1].link && one[0].state === 'alive');
-    const [ahead] = holders.filter((one) => numberAt(one) > latest).sort((a, b) => numberAt(a) - numberAt(b));
-    const holder = ahead ?? holders.find((one) => isCutOff && numberAt(one) === latest);
-    if (holder === undefined || this.asked.has(origin)) return;
-    const { link, gives } = holder[1];
-    if (!this.sendAsk(link, origin, latest)) return;
-    this.asked.set(origin, { link, at: monotonic() });
-    if (holder[0].id !== origin) gives.add(origin);
+    const [holder] = holders.filter((one) => numberAt(one) > latest).sort((a, b) => numberAt(a) - numberAt(b));
+    if (holder === undefined || !this.sendAsk(holder[1].link, origin, latest)) return;
+    this.asked.set(origin, { link: holder[1].link, at: monotonic() });
   }
 
   private sendAsk(link: Link, origin: string, beyond: number | null): boolean {
@@ -273,15 +314,19 @@ export class MessageRelay {
   }
 
   private onAsked(peer: Peer, origin: string, beyond: number | null): void {
-    const { kept, monotonic } = this.deps;
-    const [now, { link, wants }] = [monotonic(), this.holdingsOf(peer)];
-    wants.delete(origin);
-    if (beyond === null || !kept.streams.has(origin)) return;
-    wants.add(origin);
-    this.expire(now);
-    for (const batch of kept.beyond(new Map([[origin, beyond]])))
-      this.sendOld(link, origin, now - batch.at, kept.frameOf(batch));
+    const { link, wanted } = this.holdingsOf(peer);
+    wanted.delete(origin);
+    if (beyond === null || !this.deps.kept.streams.has(origin)) return;
+    wanted.add(origin);
+    this.sendBeyond(link, origin, beyond);
     this.sendOld(link, origin, 0, null);
+  }
+
+  private sendBeyond(link: Link, origin: string, number: number): void {
+    const { kept, monotonic } = this.deps;
+    const now = monotonic();
+    this.expire(now);
+    for (const batch of kept.beyond(origin, number)) this.sendOld(link, origin, now - batch.at, kept.frameOf(batch));
   }
 
   private sendOld(link: Link, origin: string, ageMs: number, batch: Buffer | null): void {
@@ -291,7 +336,7 @@ export class MessageRelay {
     this.deps.wake();
   }
 
-  private onOldMessages({ origin, owed, part }: Output<typeof OLD_MESSAGES.payload>): void {
+  private onOldMessages(peer: Peer, { origin, owed, part }: Output<typeof OLD_MESSAGES.payload>): void {
     const { kept, monotonic, onGap } = this.deps;
     const [stream, asked] = [kept.streams.get(origin), this.asked.get(origin)];
     if (stream === undefined) return;
@@ -305,6 +350,7 @@ export class MessageRelay {
       return;
     }
     stream.latest = Math.max(stream.latest, part.latest);
+    this.sendAsk(peer.link!, origin, null);
     this.asked.delete(origin);
     this.releaseWaiting();
     this.ask(origin);
@@ -320,7 +366,7 @@ export class MessageRelay {
   /** Drops the messages that are too old. */
   expire(now: number): void {
     this.seal();
-    const owedUpTo = Math.max(this.copiedUpTo, this.finalUpTo);
+    const owedUpTo = Math.max(this.copiedUpTo, this.confirmedUpTo);
     this.deps.kept.expire(now, ({ origin, previous }) => origin !== this.deps.self || previous < owedUpTo);
   }
 
@@ -338,16 +384,17 @@ export class MessageRelay {
       if (origin === self) continue;
       if (!cluster!.ring.isMember(origin) && !cluster!.peers.byId.get(origin)?.link) kept.streams.delete(origin);
       else if (links.some(({ numbers }) => (numbers.get(origin) ?? 0) > latest)) stalled.set(origin, latest);
-      const peer = cluster!.peers.byId.get(origin);
-      const isCutOff = kept.streams.has(origin) && (!peer?.link || peer.state !== 'alive');
-      if (isCutOff && !links.some(({ gives }) => gives.has(origin))) this.ask(origin, true);
-      else if (stalled.has(origin) && this.stalled.get(origin) === latest) this.ask(origin);
+      if (stalled.has(origin) && this.stalled.get(origin) === latest) this.ask(origin);
     }
     this.stalled = stalled;
     this.releaseWaiting();
+    this.reviewPassingOn();
     this.seal();
-    const told = [...kept.streams.values()].map(({ latest }) => latest).join();
-    if (told !== this.told) this.tell(this.peers());
-    this.told = told;
+    const numbers = this.numbers();
+    const changed = [...numbers].filter(([origin, number]) => this.told.get(origin) !== number);
+    this.told = numbers;
+    if (changed.length === 0) return;
+    void this.held!.tell(changed);
+    this.deps.wake();
   }
 }

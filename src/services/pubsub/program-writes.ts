@@ -15,8 +15,8 @@ import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 
 /** The part of `Channels` through which the writes are reported. */
 interface ChannelsView {
-  audience(kind: Kind, channel: string): number;
-  notify(kind: Kind, channel: string, message: string): void;
+  readonly audience: { of(kind: Kind, channel: string): number };
+  readonly outbox: { notify(kind: Kind, channel: string, message: string): void };
 }
 
 export interface ProgramWritesDeps {
@@ -40,7 +40,7 @@ export class ProgramWrites {
 
   /** Listens to changes of keys only while the channel has a subscriber. */
   updateListening(): void {
-    this.deps.keys.listener.listenToChanges(this.onKeyChange, this.channels.audience(SHARD, PROGRAM_WRITES) > 0);
+    this.deps.keys.listener.listenToChanges(this.onKeyChange, this.channels.audience.of(SHARD, PROGRAM_WRITES) > 0);
   }
 
   private readonly onKeyChange = (_db: number, key: string): void => {
@@ -51,7 +51,7 @@ export class ProgramWrites {
   };
 
   private publish(): void {
-    this.channels.notify(SHARD, PROGRAM_WRITES, [...this.hashes].join(' '));
+    this.channels.outbox.notify(SHARD, PROGRAM_WRITES, [...this.hashes].join(' '));
     this.hashes.clear();
     this.updateListening();
     this.deps.wake();

@@ -2,10 +2,11 @@
  * Keeps how many subscribers each other node has for each channel and pattern. It also keeps their sums, so that
  * `PUBSUB NUMSUB`, `PUBSUB NUMPAT` and `INFO` take the same time however many channels there are.
  */
+import { globMatch } from '../../base/glob.ts';
 import { NameTally } from '../../base/name-tally.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { ConnectionMemory } from '../../connection/connection-memory.ts';
-import { KINDS, type Kind } from '../../connection/subscriptions.ts';
+import { CHANNEL, KINDS, type Kind, PATTERN } from '../../connection/subscriptions.ts';
 
 /** The memory for a name that another node has reported, beside its text, in bytes. */
 const NAME_BYTES = 130;
@@ -51,4 +52,11 @@ export class RemoteSubscribers {
   onChangeHere(kind: Kind, name: string): void {
     if (this.sums[kind].get(name) > 0) this.onlyThere[kind] += this.isHere(kind, name) ? -1 : 1;
   }
+}
+
+/** Returns how many of a node's subscribers receive a message. */
+export function heardBy(counts: Counts, kind: Kind, channel: string): number {
+  let n = counts[kind].get(channel) ?? 0;
+  if (kind === CHANNEL) for (const [pattern, count] of counts[PATTERN]) if (globMatch(pattern, channel)) n += count;
+  return n;
 }

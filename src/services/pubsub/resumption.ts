@@ -1,15 +1,6 @@
-/**
- * Lets a subscriber go on at another node without missing a message (`CLIENT CAPA resume`).
- *
- * Such a subscriber is told its *position*: for each origin, the number up to which it has been given all its messages.
- * The position precedes each confirmation of a subscription, so it never reaches back before one. At its next node the
- * subscriber subscribes again, and `DYNAMO RESUME` then gives it the kept messages beyond its position.
- */
-import { ReplyError } from '../../base/errors.ts';
-import { breaks } from '../../base/planted-bugs.ts';
 import type { Client } from '../../connection/client.ts';
-import { BatchReader, type Relayed } from './batch-reader.ts';
-import { type Batch, KEEP_MS, type KeptMessages } from './kept-messages.ts';
+import type { Relayed } from './batch-reader.ts';
+import type { KeptMessages } from './kept-messages.ts';
 import { push, shortId } from './message-forms.ts';
 import type { MessageRelay } from './message-relay.ts';
 
@@ -17,17 +8,12 @@ import type { MessageRelay } from './message-relay.ts';
 export const POSITION_MS = 2000;
 /** It also gets one whenever this share of the kept messages has been replaced. */
 const TURNOVER = 1 / 4;
-const BAD_POSITION = new ReplyError('ERR the position is not one that a node has given');
 const GAP = push('gap');
-
-/** The reply to `DYNAMO RESUME`. `YOUNG` is a gap at a node that has just started, so another node may have no gap. */
-export type Coverage = 'OK' | 'GAP' | 'YOUNG';
 
 export interface ResumptionDeps {
   readonly kept: KeptMessages;
   readonly relay: MessageRelay;
   give(client: Client, bytes: Buffer): void;
-  monotonic(): number;
 }
 
 export class Resumption {
@@ -42,12 +28,10 @@ export class Resumption {
   private last: Buffer | null = null;
   /** When all subscribers were last told their position, and `KeptMessages.addedBytes` at that time. */
   private round = { at: 0, bytes: 0 };
-  private readonly startedAt: number;
   private readonly deps: ResumptionDeps;
 
   constructor(deps: ResumptionDeps) {
     this.deps = deps;
-    this.startedAt = deps.monotonic();
   }
 
   /** Tells a subscriber its position, now and in future. */
@@ -106,32 +90,4 @@ export class Resumption {
       give(client, this.last);
     }
   }
-
-  /** Returns the kept messages beyond a position, and whether there were no others. */
-  beyond(position: string): { messages: Iterable<Relayed>; coverage: Coverage } {
-    const { kept, relay, monotonic } = this.deps;
-    const heard = new Map<string, number>();
-    for (const entry of position.split(' ')) {
-      const [, origin, number] = /^(\w+)-(\d{1,16})$/.exec(entry) ?? [];
-      if (origin === undefined) throw BAD_POSITION;
-      heard.set(origin, Number(number));
-    }
-    relay.seal();
-    const numbers = new Map([...kept.streams.keys()].map((origin) => [origin, heard.get(shortId(origin)) ?? 0]));
-    const isComplete = [...kept.streams].every(([origin, { lost }]) => lost <= numbers.get(origin)!);
-    if (breaks.replaysTooFew) numbers.delete([...numbers.keys()].sort()[0]);
-    // The frames are copied at once, because a message that is published during the replay may displace them.
-    const messages = kept
-      .beyond(numbers)
-      .map((batch) => ({ batch, frame: kept.frameOf(batch) }))
-      .values()
-      .flatMap(({ batch, frame }) => messagesBeyond(numbers.get(batch.origin)!, batch, frame));
-    return { messages, coverage: isComplete ? 'OK' : monotonic() - this.startedAt < KEEP_MS ? 'YOUNG' : 'GAP' };
-  }
-}
-
-/** Yields the messages of a batch that are beyond a number, except those that this node has had before. */
-function* messagesBeyond(number: number, { origin, repeats }: Batch, frame: Buffer): Generator<Relayed> {
-  for (const reader = new BatchReader(frame); reader.next();)
-    if (reader.number > number && !repeats?.has(reader.number)) yield reader.message(origin);
 }

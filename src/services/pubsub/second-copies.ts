@@ -1,74 +1,138 @@
 /**
- * Holds a publisher's reply until a second node has its messages, so that they outlive this node. The wait is limited, and
- * after it has run out, no reply waits until a peer has taken a message again.
+ * Holds a publisher's reply until a second node has its messages, so that they outlive this node.
+ *
+ * Invariant: under a `write-min-nodes` of 2 or more, a member never confirms a message that only it has. Without a peer
+ * it refuses the message, and if the wait runs out, the reply becomes `INDOUBT`. Under `write-min-nodes 1` the reply
+ * leaves all the same, so that the last node still serves its subscribers.
  */
+import { NO_SECOND_NODE } from '../../base/errors.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { ReplyPlaceholder } from '../../connection/client.ts';
 import { OutputGate } from '../../connection/output-gate.ts';
+import { isNobodyBetterOff, standingOf } from '../failover/standing.ts';
+import { DELIVERY_MS } from './delivery-acks.ts';
+import type { MessageRelay } from './message-relay.ts';
 
-/** A session waits for this many ms. If this node is cut off, its client leaves meanwhile, and publishes elsewhere. */
-export const SESSION_COPY_MS = 3000;
+/**
+ * A required copy is awaited for this many ms, and so is that of a session. If this node is cut off, a session's client
+ * leaves meanwhile, and publishes elsewhere.
+ */
+export const SECOND_COPY_MS = 3000;
 
+/** The replies of one tick that wait equally long. */
 interface Wait {
   readonly gate: OutputGate;
   readonly at: number;
   readonly connections: Set<number>;
-  /** The number of the last message that the gate waits for. */
+  /** The number of the last message that the gate waits for, and the connection that has published it. */
   number: number;
-  /** The connection that has published that message. */
   lastConnection: number | null;
+  /** Where the copy is required: the replies, or in place of one that can't be replaced, the id of its connection. */
+  readonly owed: (ReplyPlaceholder | number)[];
+}
+
+/** The waits of one length, oldest first. */
+interface Line {
+  readonly limitMs: number;
+  readonly waits: Wait[];
+  ofTick: Wait | null;
+}
+
+interface Deps {
+  readonly cluster: Cluster;
+  readonly relay: Pick<MessageRelay, 'peers' | 'confirmedUpTo'>;
+  monotonic(): number;
+  hold(connection: number, gate: OutputGate): void;
+  abort(connection: number): void;
 }
 
 export class SecondCopies {
-  /** One wait for each tick, oldest first. */
-  private readonly waits: Wait[] = [];
-  private ofTick: Wait | null = null;
-  /** True while no reply waits. */
-  isAlone = false;
-  private readonly limitMs: number;
-  private readonly hold: (connection: number, gate: OutputGate) => void;
-  private readonly now: () => number;
+  private readonly short: Line = { limitMs: DELIVERY_MS, waits: [], ofTick: null };
+  private readonly long: Line = { limitMs: SECOND_COPY_MS, waits: [], ofTick: null };
+  private readonly lines = [this.short, this.long];
+  /** The value of `isRequired` in this tick, or null if nobody has asked yet. */
+  private requiresInTick: boolean | null = null;
+  private readonly deps: Deps;
 
-  /** @param now returns the time in ms on the listening clock, which does not count this node's own stalls */
-  constructor(limitMs: number, hold: SecondCopies['hold'], now: () => number) {
-    this.limitMs = limitMs;
-    this.hold = hold;
-    this.now = now;
+  constructor(deps: Deps) {
+    this.deps = deps;
   }
 
-  /** Holds a connection's output until a peer has this node's messages up to a number. */
-  expect(connection: number, number: number): void {
-    if (this.isAlone) return;
-    const wait = (this.ofTick ??= this.begin(number));
+  /** True if a message must not be confirmed without a second copy. */
+  get isRequired(): boolean {
+    const { routes, ring, self } = this.deps.cluster;
+    return (this.requiresInTick ??= routes.writeMin() > 1 && !ring.isSole(self));
+  }
+
+  /** Throws `NOREPLICAS` if a second copy is required, and no peer could take one. */
+  mustBePossible(): void {
+    if (this.isRequired && !this.hasPeer() && !breaks.confirmsLoneMessage) throw NO_SECOND_NODE;
+  }
+
+  private hasPeer(): boolean {
+    for (const peer of this.deps.relay.peers()) if (peer.mayAnswer) return true;
+    return false;
+  }
+
+  /**
+   * Holds a connection's output until a peer has this node's messages up to a number.
+   * @param mayMove true if the connection's client publishes again at another node when it has no reply
+   */
+  expect(number: number, connection: number, mayMove: boolean, reply: ReplyPlaceholder | null): void {
+    const { cluster, relay, hold, monotonic } = this.deps;
+    const isRequired = this.isRequired && !breaks.confirmsLoneMessage;
+    if (!isRequired && !this.hasPeer() && (!mayMove || isNobodyBetterOff(standingOf(cluster, monotonic())))) {
+      relay.confirmedUpTo = number;
+      return;
+    }
+    const line = isRequired || (mayMove && !breaks.confirmsLoneMessage) ? this.long : this.short;
+    const wait = (line.ofTick ??= this.begin(line));
+    const { gate, connections, owed } = wait;
     wait.number = number;
+    if (isRequired && owed.at(-1) !== (reply ?? connection)) owed.push(reply ?? connection);
     if (connection === wait.lastConnection) return;
     wait.lastConnection = connection;
-    const { gate, connections } = wait;
-    if (connections.size < connections.add(connection).size) this.hold(connection, gate);
+    if (connections.size < connections.add(connection).size) hold(connection, gate);
   }
 
-  private begin(number: number): Wait {
-    const wait: Wait = { gate: new OutputGate(), at: this.now(), connections: new Set(), number, lastConnection: null };
-    this.waits.push(wait);
-    return wait;
+  private begin({ waits }: Line): Wait {
+    const gate = new OutputGate();
+    waits.push({ gate, at: this.now(), connections: new Set(), number: 0, lastConnection: null, owed: [] });
+    return waits.at(-1)!;
+  }
+
+  /** Returns a time in ms that counts neither this node's stalls, nor the time in which a peer is busy. */
+  private now(): number {
+    return this.deps.cluster.peers.commandTime(this.deps.monotonic());
   }
 
   onTickOver(): void {
-    this.ofTick = null;
+    this.short.ofTick = this.long.ofTick = this.requiresInTick = null;
   }
 
   onCopied(number: number): void {
-    this.isAlone = false;
-    while (this.waits.length > 0 && this.waits[0].number <= number) this.openFirst();
+    for (const line of this.lines)
+      while (line.waits.length > 0 && line.waits[0].number <= number) takeFirst(line).gate.open();
   }
 
   sweep(): void {
-    if (this.waits.length === 0 || this.now() - this.waits[0].at < this.limitMs) return;
-    this.isAlone = true;
-    while (this.waits.length > 0) this.openFirst();
+    const { relay, abort } = this.deps;
+    for (const line of this.lines)
+      while (line.waits.length > 0 && this.now() - line.waits[0].at >= line.limitMs) {
+        const { gate, number, owed } = takeFirst(line);
+        if (owed.length === 0) relay.confirmedUpTo = Math.max(relay.confirmedUpTo, number);
+        for (const reply of owed) {
+          if (typeof reply === 'number') abort(reply);
+          else reply.isInDoubt = true;
+        }
+        gate.open();
+      }
   }
+}
 
-  private openFirst(): void {
-    const wait = this.waits.shift()!;
-    if (wait === this.ofTick) this.ofTick = null;
-    wait.gate.open();
-  }
+function takeFirst(line: Line): Wait {
+  const wait = line.waits.shift()!;
+  if (wait === line.ofTick) line.ofTick = null;
+  return wait;
 }

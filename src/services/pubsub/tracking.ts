@@ -25,8 +25,8 @@ import type { User } from '../../connection/user.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { Invalidation, type InvalidationDeps } from './invalidation.ts';
 import { bytesOfPrefixes, Prefixes } from './prefixes.ts';
+import { INVALIDATIONS } from './unkept-channels.ts';
 
-const CHANNEL_NAME = '__redis__:invalidate';
 /**
  * When changes may have been missed, up to this many tracked keys are invalidated by name. With more, clients are sent
  * an invalidation of their whole cache.
@@ -384,7 +384,7 @@ export class Tracking {
       } else {
         out.push(3);
         out.bulk('message');
-        out.bulk(CHANNEL_NAME);
+        out.bulk(INVALIDATIONS);
       }
       if (keys === null) out.nil();
       else {

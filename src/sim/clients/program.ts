@@ -31,6 +31,8 @@ export class Program {
   closes = 0;
   /** How often the front was told that messages may have been missed. */
   gaps = 0;
+  /** The whole text of the latest error reply. */
+  lastError = '';
   /** Called if the circuit closes for a reason. */
   onError = (error: Error): void => {
     throw error;
@@ -41,6 +43,7 @@ export class Program {
     const reader = new RespReader();
     const onReplies = (bytes: Buffer) => {
       for (const reply of reader.read(bytes.toString('latin1'))) {
+        if (reply instanceof ErrorReply) this.lastError = reply.message;
         const items = reply instanceof Push ? reply.items : Array.isArray(reply) ? reply : [];
         if (reply instanceof Push || items[0] === 'message' || items[0] === 'pmessage')
           this.messages.push(String(items.at(-1)));

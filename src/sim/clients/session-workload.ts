@@ -20,7 +20,7 @@ const INCR = "return(redis.call('INCR',KEYS[1]))";
 const INCR_UNNAMED = "return(redis.call('INCR',ARGV[1]))";
 const GET = "return(redis.call('GET',KEYS[1]))";
 const PUBLISH = "redis.call('GET',KEYS[1]);redis.call('PUBLISH','news',ARGV[1]);return(1)";
-
+const BROADCAST = "redis.call('PUBLISH','news',ARGV[1]);redis.call('PUBLISH','news',ARGV[2]);return(1)";
 const WRITE_AND_PUBLISH = "redis.call('PUBLISH','news',ARGV[1]);return(redis.call('INCR',KEYS[1]))";
 const KINDS = [
   'single',
@@ -31,6 +31,7 @@ const KINDS = [
   'shared',
   'push',
   'publish',
+  'broadcast',
   'message',
   'messages',
   'news',
@@ -66,10 +67,12 @@ export class SessionWorkload {
   private isOver = false;
   private lastName = 0;
   private readonly prefixes: readonly string[];
+  private readonly trace: SimCluster['trace'];
   private readonly random: SeededRandom;
 
   constructor(cluster: SimCluster, seed: number, prefixes: readonly string[], processes: number) {
     this.prefixes = prefixes;
+    this.trace = cluster.trace;
     this.random = new SeededRandom(mix(seed, 40));
     const addresses = cluster.machines.map(({ host }) => ({ host, port: CLIENT_PORT }));
     this.processes = Array.from({ length: processes }, (_, i) => {
@@ -107,6 +110,7 @@ export class SessionWorkload {
 
   private async send(program: Program, prefix: string, ...lines: string[]): Promise<Resp[]> {
     const replies = await program.send(...lines);
+    if (replies.some(isError)) this.trace.note(`a program's ${lines.join('; ')} has failed with ${program.lastError}`);
     // In a group, the other loop's script may follow a last read whose reply is on the wire, and may have written its key.
     const isOvertaken = prefix === GROUP && lines.at(-1)!.startsWith('GET') && replies.at(-1) === 'ABORTED';
     for (const [i, reply] of (isOvertaken ? replies.slice(0, -1) : replies).entries())
@@ -137,7 +141,8 @@ export class SessionWorkload {
     else if (kind === 'script')
       singles.set(key, (await send(`EVAL ${isVaried ? `${INCR_UNNAMED} 0` : `${INCR} 1`} ${key}`))[0]);
     else if (kind === 'push') this.pushes.set(key, (await send(`RPUSH ${prefix}list ${key}`))[0]);
-    else if (kind === 'publish') published((await program.send(`EVAL ${PUBLISH} 1 ${key} ${key}`))[0], key);
+    else if (kind === 'publish') published((await send(`EVAL ${PUBLISH} 1 ${key} ${key}`))[0], key);
+    else if (kind === 'broadcast') published((await send(`EVAL ${BROADCAST} 0 ${key} ${other}`))[0], key, other);
     else if (kind === 'message') published((await send(`PUBLISH news ${key}`))[0], key);
     else if (kind === 'messages')
       published((await send('MULTI', `PUBLISH news ${key}`, `PUBLISH news ${other}`, 'EXEC'))[3], key, other);

@@ -8,7 +8,7 @@ import { restart, until } from '../processes.ts';
 import type { SeededRandom } from '../world/random.ts';
 
 /** These fail one node or one connection, which programs must not notice. */
-export const SINGLE_FAULTS = ['kill', 'power', 'freeze', 'isolate', 'vanish', 'reset'] as const;
+export const SINGLE_FAULTS = ['kill', 'power', 'freeze', 'isolate', 'vanish', 'reset', 'links'] as const;
 export const COMPOUND_FAULTS = ['late-requests', 'forgetful', 'second-death', 'one-way', 'lone-copy'] as const;
 export type SessionFault = (typeof SINGLE_FAULTS)[number] | (typeof COMPOUND_FAULTS)[number];
 
@@ -59,6 +59,30 @@ export class SessionFaults {
         await holdReplies();
         for (const upstream of ports.upstreams) upstream.destroy();
         network.unclog(home.host, ports.host);
+      },
+      // Any of one node's links fail, each in one or both directions and at its own time. Some heal, and the node may die.
+      links: async () => {
+        const [node, ...peers] = random.next() < 0.7 ? [home, ...others] : [...others, home];
+        const [share, mostMs] = [random.pick([0.4, 0.7, 1, 1]), random.pick([0, 100, 500, 1500])];
+        const ways = random.pick([['out'], ['in'], ['both'], ['both'], ['out', 'in', 'both']]);
+        const cuts: [string, string][] = [];
+        for (const { host } of peers.filter(() => random.next() < share)) {
+          const way = random.pick(ways);
+          if (way !== 'in') cuts.push([node.host, host]);
+          if (way !== 'out') cuts.push([host, node.host]);
+          cluster.trace.note(`cut ${way}: ${node.host} and ${host}`);
+          for (const [from, to] of cuts) network.cut(from, to);
+          await this.wait(0, mostMs);
+        }
+        await this.wait(0, 4000);
+        if (random.next() < 0.3) {
+          cluster.kill(node);
+          return;
+        }
+        for (const [from, to] of random.shuffled(cuts)) {
+          network.heal(from, to);
+          await this.wait(0, mostMs);
+        }
       },
       // The home gets the requests only when every node that has fenced their session has restarted.
       'late-requests': async () => {

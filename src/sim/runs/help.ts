@@ -74,6 +74,7 @@ Other kinds of run:
   --operators N         Takes N actions of operators, such as moving addresses or restoring backups, in place of faults.
                         With --regroup, the list of groups changes before each action.
   --sessions            Runs programs on the real client core, with sessions. The seed draws everything else.
+  --cuts                Like --sessions, but only the links of one node fail, on three, five or seven nodes.
   --reads               Checks that no read under a read lease is stale. The seed draws everything else.
   --wait-scenes         Plays the scenes of rare waits and of the ends of connections, and prints their digests.
 

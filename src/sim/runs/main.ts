@@ -16,7 +16,7 @@ import { HELP } from './help.ts';
 import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { drawReadPlan, runReads } from './read-run.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
-import { drawSessionPlan, runSessions } from './session-run.ts';
+import { drawCutPlan, drawSessionPlan, runSessions } from './session-run.ts';
 import { playWaitScene, WAIT_SCENES } from './wait-scenes.ts';
 import { startWatchdog } from './watchdog.ts';
 
@@ -40,6 +40,7 @@ interface Asked {
   operators: number | null;
   playsWaitScenes: boolean;
   hasSessions: boolean;
+  hasCuts: boolean;
   hasReads: boolean;
   trace: boolean;
   history: string | null;
@@ -56,7 +57,7 @@ function read(argv: string[]): Asked | null {
       ...{ faults: text, features: text, limits: text, strict: flag, linearizable: flag, mixed: flag, parts: text },
       ...{ direct: text, bursts: text, multi: text, json: text, transfers: text, messages: text, jobs: text },
       ...{ groups: text, regroup: flag, operators: text, trace: flag, history: text, reached: flag },
-      ...{ 'wait-scenes': flag, sessions: flag, reads: flag },
+      ...{ 'wait-scenes': flag, sessions: flag, cuts: flag, reads: flag },
     },
   });
   const range = /^(\d+)(?:-(\d+))?$/.exec(values.seeds ?? values.seed ?? '');
@@ -89,7 +90,8 @@ function read(argv: string[]): Asked | null {
     wishes,
     operators: values.operators === undefined ? null : Number(values.operators),
     playsWaitScenes: values['wait-scenes'],
-    hasSessions: values.sessions,
+    hasSessions: values.sessions || values.cuts,
+    hasCuts: values.cuts,
     hasReads: values.reads,
     trace: values.trace,
     history: values.history ?? null,
@@ -171,7 +173,7 @@ async function main(argv: string[]): Promise<number> {
       continue;
     }
     if (asked.hasSessions || asked.hasReads) {
-      const plan = asked.hasReads ? drawReadPlan(seed) : drawSessionPlan(seed);
+      const plan = asked.hasReads ? drawReadPlan(seed) : (asked.hasCuts ? drawCutPlan : drawSessionPlan)(seed);
       const problems = problemsOf(await ('trouble' in plan ? runSessions(plan, print) : runReads(plan, print)));
       runs++;
       if (problems.length > 0) failed.push(String(seed));

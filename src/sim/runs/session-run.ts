@@ -40,7 +40,7 @@ export interface SessionPlan {
 
 export function drawSessionPlan(seed: number): SessionPlan {
   const random = new SeededRandom(mix(seed, 41));
-  const nodes = random.pick([1, 3, 3, 3, 3, 3, 5, 5]);
+  const nodes = random.pick([1, 3, 3, 3, 3, 5, 5, 7]);
   const trouble = random.pick(['single', 'aimed', 'aimed', 'nemesis'] as const);
   const prefixes = random.pick([[GROUP], [ORDINARY], [GROUP, ORDINARY]]);
   const coordinators = random.pick(['one', 'each']);
@@ -48,6 +48,11 @@ export function drawSessionPlan(seed: number): SessionPlan {
   const limits = Object.entries(drawLimits(random)).filter(([name]) => isTiny && OF_RECORDS.test(name));
   const isCache = random.next() < 0.5;
   return { seed, nodes, trouble, prefixes, coordinators, isCache, limits: Object.fromEntries(limits) };
+}
+
+/** Returns the plan of a run in which only the links of one node fail. */
+export function drawCutPlan(seed: number): SessionPlan {
+  return { ...drawSessionPlan(seed), nodes: [3, 5, 5, 7][seed % 4], trouble: 'single', only: 'links', limits: {} };
 }
 
 export function runSessions(plan: SessionPlan, print?: (line: string) => void): Promise<Verdict[]> {

@@ -147,7 +147,7 @@ test('only clients that can move delay a stop, and for a bounded time', () => {
     void waiting[0].send('BLPOP', 'list', '0');
     void waiting[1].send('WAIT', '9', '0');
     await waiting[2].send('SUBSCRIBE', 'news');
-    const publishing = scene.time.every(5, () => void other.server!.channels.notify(0, 'news', 'text'));
+    const publishing = scene.time.every(5, () => void other.server!.channels.outbox.notify(0, 'news', 'text'));
     assert.ok((await msToStop(scene, node)) < SERVE_MS + 200, 'with blocked clients and subscribers');
     publishing.cancel();
     await scene.heal();

@@ -241,7 +241,7 @@ test('the port serves no data, and hears no message of a client', () => {
     assert.equal(await s.call(at, 'PUBLISH', '+switch-master', 'm a 1 b 2'), 0);
     assert.equal(await s.call(at, 'CONFIG', 'SET', 'requirepass', 'secret'), 'OK');
     assert.deepEqual(at.server!.users.define('default', 'on >secret +@all'), null);
-    assert.equal(at.server!.channels.sentinelAudience('+switch-master').length, 1);
+    assert.equal(at.server!.channels.subscribers.sentinelAudience('+switch-master').length, 1);
     const guest = await s.session(sentinelOf(at), 'PING');
     assert.deepEqual(await guest.send('ROLE'), ['sentinel', ['m']]);
     for (const line of [

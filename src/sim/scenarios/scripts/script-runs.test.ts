@@ -160,7 +160,7 @@ test('a long script loses none of its messages', () => {
   return scene.play(async () => {
     const { channels } = scene.machines[0].server!;
     const published: string[] = [];
-    channels.publish = (_kind, _channel, message) => void published.push(message);
+    channels.outbox.publish = (_kind, _channel, message) => void published.push(message);
     const script =
       "redis.call('PUBLISH', 'c', 'first') local t = os.clock() while os.clock() < t + 1 do for i = 1, 1e5 do end end return 1";
     assert.equal(await scene.call(scene.machines[0], 'EVAL', script, 0), 1);

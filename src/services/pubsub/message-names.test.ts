@@ -6,11 +6,11 @@ import { Budget } from '../../base/budget.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { KEEP_MS } from './kept-messages.ts';
-import { NameReader, Repeats, writeName } from './repeats.ts';
+import { NameReader, newRepeats, writeName } from './message-names.ts';
 
 const original = (session: string, sequence: number, index = 0) => ({ session, sequence, index, isCopy: false });
 const copy = (session: string, sequence: number, index = 0) => ({ session, sequence, index, isCopy: true });
-const newRepeats = () => new Repeats(new Budget(() => new ReplyError('OOM')));
+const filter = () => newRepeats(new Budget(() => new ReplyError('OOM')));
 
 test('the names of a frame are read as they were written', () => {
   const names = [original('a', 2), original('a', 2, 1), null, original('a', 2 ** 40), copy('a', 4, 70), copy('b', 4)];
@@ -22,21 +22,22 @@ test('the names of a frame are read as they were written', () => {
 });
 
 test('a message of a pipeline passes once, whether its original or its copy comes first', () => {
-  const repeats = newRepeats();
+  const repeats = filter();
   const reused = original('a', 0);
-  for (reused.sequence = 2; reused.sequence <= 6; reused.sequence += 2) assert.equal(repeats.isRepeat(reused), false);
+  for (reused.sequence = 2; reused.sequence <= 6; reused.sequence += 2)
+    assert.equal(repeats.isRepeat(reused, 'n', 0), false);
   const later = [copy('a', 6), copy('a', 8), original('a', 6, 1), original('a', 8), original('a', 10)];
   assert.deepEqual(
-    later.map((name) => repeats.isRepeat(name)),
+    later.map((name) => repeats.isRepeat(name, 'n', 0)),
     [true, false, false, true, false],
   );
 });
 
 test('a session that keeps publishing is remembered through the generations', () => {
-  const repeats = newRepeats();
+  const repeats = filter();
   for (let round = 1; round <= 3; round++) {
-    repeats.isRepeat(original('a', 2 * round));
+    repeats.isRepeat(original('a', 2 * round), 'n', 0);
     repeats.sweep(round * 3 * KEEP_MS);
-    assert.equal(repeats.isRepeat(copy('a', 2 * round)), true);
+    assert.equal(repeats.isRepeat(copy('a', 2 * round), 'n', 0), true);
   }
 });
