@@ -33,6 +33,11 @@ export class Session {
   /** The number of requests that the gateway has begun. */
   count = 0;
   isFenced = false;
+  /**
+   * True if a command has failed for the cluster's sake after the connection had closed. The client sends that command
+   * again elsewhere, so the later messages must not go out before it.
+   */
+  hasUnseenFailure = false;
   /** The sequence numbers of the last write outside of a group, and of the last one that leaves no record. */
   lastOrdinary = 0;
   lastUncovered = 0;
@@ -74,6 +79,8 @@ export class Stamp {
    * the command runs, and one `with reply` after its latest run.
    */
   note: 'none' | 'made' | 'with reply' = 'none';
+  /** True for a transaction that has a script. */
+  hasScript = false;
   /** True once an error of the command has been withheld (`server/sessions/withheld-errors`). */
   wasWithheld = false;
   /** The number of messages that the command has published. */

@@ -32,6 +32,6 @@ function whyNoWrites({ store, routing, keys }: Server): string | null {
   if (cluster.readiness.node() === 'starved') return 'it stalls again and again';
   if (cluster.readiness.node() === 'overdue') return 'it fetches its partitions again';
   if (lacksPeersForWrites(cluster, keys.groups)) return 'it reaches too few of its peers to accept any write';
-  // Both ends of one dead link are equally well off. A node with several must pass some keys on (`Routes`).
+  // Both ends of one dead link are equally well off. A node with several is the one that fails.
   return cluster.deadLinks.count > 1 ? 'its links to several members are down' : null;
 }

@@ -62,15 +62,18 @@ export class LaggingPeers {
   /** Returns true if this node or a healthy peer reports the node. */
   has(id: string): boolean {
     if (this.ownReport.has(id)) return true;
-    for (const reporter of this.reports.heard.keys()) if (this.isReportedBy(reporter, id)) return true;
+    // An unreachable peer cannot retract its report, so that report is ignored.
+    for (const [reporter, ids] of this.reports.heard)
+      if (ids.includes(id) && this.deps.peers.isHealthy(reporter)) return true;
     return false;
   }
 
-  /** Returns true if one node reports another. An unreachable peer can't retract its report, so that is ignored. */
-  isReportedBy(reporter: string, id: string): boolean {
+  /** Returns true if the node is reported together with its reporter, as both ends of a dead link are. */
+  hasDeadLink(id: string): boolean {
     const { peers } = this.deps;
-    if (reporter === peers.self) return this.ownReport.has(id);
-    return !!this.reports.heard.get(reporter)?.includes(id) && peers.isHealthy(reporter);
+    const isOfLinks = ([reporter, ids]: readonly [string, readonly string[]]) =>
+      ids.length > 1 && ids.includes(reporter) && ids.includes(id) && peers.isHealthy(reporter);
+    return isOfLinks([peers.self, [...this.ownReport.keys()]]) || this.reports.heard.entries().some(isOfLinks);
   }
 
   get isEmpty(): boolean {

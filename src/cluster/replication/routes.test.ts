@@ -67,8 +67,7 @@ class World {
       readiness: {
         rank: (id) => (this.behind.has(id) ? 'avoid' : 'ready'),
         isAvoided: (id) => this.behind.has(id),
-        objections: () => 1,
-        isRelayed: () => false,
+        hasDeadLink: () => false,
         avoidsNobody: false,
         warmingPattern: () => '',
       },

@@ -167,6 +167,7 @@ function takeTransaction(c: CommandContext): Argv {
   client.routing.concernsConnection = transaction.concernsConnection;
   client.routing.seesMore = transaction.seesMore;
   client.routing.reach = transaction.reach;
+  if (client.stamp !== null) client.stamp.hasScript = transaction.hasScript;
   return body;
 }
 

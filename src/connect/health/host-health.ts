@@ -65,7 +65,9 @@ function isListed(hosts: readonly Known[], { id }: Known, list: 'lost' | 'busy' 
 }
 
 function isCutOff(hosts: readonly Known[], host: Known): boolean {
-  return host.report?.hasMajority === false && isListed(hosts, host, 'lost');
+  if (host.report?.hasMajority !== false) return false;
+  // A node with a few links left is not listed as lost, but knows that it is unfit.
+  return isListed(hosts, host, 'lost') || (!host.report.isFit && observers(hosts).length > 0);
 }
 
 export function isStopping(hosts: readonly Known[], host: Known): boolean {

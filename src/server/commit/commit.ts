@@ -314,11 +314,11 @@ export class Commit {
     earlier: EarlierReads,
   ): RequestName {
     // Piggybacking is ruled out if the reply is deferred, if published messages must precede the reply, if it must
-    // take along reads that have no early replies, or if `appendfsync always` requires the write to be on disk first.
+    // take along the replies of reads, or if `appendfsync always` requires the write to be on disk first.
     const mayPiggyback =
       client.mayPiggyback &&
       reply.length > 0 &&
-      (earlier === NO_READS || this.current.routes.readMin() === 1) &&
+      (earlier === NO_READS || (earlier.reads.length === 0 && this.current.routes.readMin() === 1)) &&
       (this.current.effects === null || !command.restsOnState(argv)) &&
       this.current.replicaSet === null &&
       this.runner.keys.outbox!.count === 1 &&

@@ -149,7 +149,7 @@ export class KeyChecks {
   /** Refuses the command and returns true if too few home replicas are healthy for the configured minimum of copies. */
   refuseBelowMinimum(client: Client, { write }: Command, route: Route): boolean {
     if (!lacksHomes(route, write ? route.write : route.read)) return false;
-    // The sender's route is outdated if this node would pass the keys on itself.
+    // The sender's route is outdated if this node would forward the command itself.
     if (route.coordinator !== null && this.forwardReceiver.returnIfFirstRun(client)) return true;
     this.runner.refuseNow(client, write ? NO_HOMES_TO_WRITE : NO_HOMES_TO_READ);
     return true;

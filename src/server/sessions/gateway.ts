@@ -223,7 +223,7 @@ export class Gateway implements SessionGate {
     const isLogged = group !== null && this.cluster!.groups.at(group.slot) !== null;
     const hasKeys =
       command.keyed && !command.local && (command.onlyKey > 0 || !!table.keyPositions(command.spec, argv)?.length);
-    const isScript = command.usesAnyKey && command.group === 'scripting';
+    const isScript = command.usesAnyKey && (command.group === 'scripting' || stamp.hasScript);
     const isRecorded = isLogged || ((hasKeys || isScript) && session.coverage === EVERYTHING);
     const isRepublished = command.name === 'publish' || command.name === 'republish';
     stamp.isCovered = isRecorded || isMixed;

@@ -1,7 +1,11 @@
 /** Implements `DYNAMO RESOLVE`: fences a session on the members, and collects their reports for `verdicts.ts`. */
+
 import { RetryableError } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Command } from '../../commands/core/table.ts';
+import { reachOfScript, reachOfSource } from '../../commands/scripting/reach.ts';
 import { EVERYTHING, sequenceOf } from '../../connection/stamp.ts';
+import { ANY_KEY, type Reach } from '../../connection/transaction.ts';
 import { until } from '../../ports/clock.ts';
 import type { Verdict } from '../../services/context.ts';
 import { KEEP_MS } from '../../services/pubsub/kept-messages.ts';
@@ -10,7 +14,7 @@ import type { Completion } from '../forwarding/completion.ts';
 import { FENCE_MS } from '../forwarding/member-calls.ts';
 import type { Question, Report, Reporter } from './reporter.ts';
 import type { SessionName } from './tokens.ts';
-import { unitsOf } from './units.ts';
+import { type ScriptKnowledge, unitsOf } from './units.ts';
 import { type Evidence, incompleteWrites, placesOf, verdictsOf } from './verdicts.ts';
 
 const NO_MAJORITY = new RetryableError('TRYAGAIN this node can not fence the session at the moment; ask another node');
@@ -48,7 +52,7 @@ export class Resolver {
   async resolve(name: SessionName, first: number, sentAt: number, requests: readonly Buffer[]): Promise<Verdict[]> {
     const { cluster, runner } = this;
     const { tag, serial, gateway, coverage } = name;
-    const units = unitsOf(runner.table, requests);
+    const units = unitsOf(runner.table, requests, this.knowledgeOfScripts());
     const question = { tag, serial, from: sequenceOf(first), sentAt };
     const members = cluster?.ring.members ?? [runner.server.nodeId];
     const owners = [...(cluster?.ring.owners ?? members)];
@@ -93,7 +97,32 @@ export class Resolver {
       if (unanswered.size === size) break;
     }
     const completed = await this.completion?.complete({ lost: gateway, tag, serial }, incompleteWrites(evidence));
-    return verdictsOf(units, { ...evidence, completed: completed ?? evidence.completed });
+    const verdicts = verdictsOf(units, { ...evidence, completed: completed ?? evidence.completed });
+    if (verdicts.includes('DOUBT')) {
+      const kinds = [...nodes].map(
+        ([id, { records }]) => `${id.slice(0, 8)}: ${records.map(({ id, kind }) => `${id}/${kind}`)}`,
+      );
+      runner.log.debug(
+        { first, at: verdicts.indexOf('DOUBT'), records: kinds.join('; ') },
+        'a request of a session is in doubt',
+      );
+    }
+    return verdicts;
+  }
+
+  private knowledgeOfScripts(): ScriptKnowledge {
+    const { table, server } = this.runner;
+    const reaches = new Map<string, Reach>();
+    const reachOf = ({ name }: Command, text: string): Reach => {
+      if (name === 'eval' || name === 'eval_ro')
+        return reaches.getOrInsertComputed(text, () => reachOfSource(text, table));
+      const script = name.startsWith('evalsha') ? server.scripts.cache.get(text.toLowerCase()) : undefined;
+      return script === undefined ? ANY_KEY : reachOfScript(script, table);
+    };
+    return {
+      namesAllKeys: (command, argv) => reachOf(command, argv.str(1)) !== ANY_KEY,
+      recordsKeyless: !this.cluster?.hasOlderMember,
+    };
   }
 
   /** Asks each node that is the group's coordinator in turn. Resolves with true when one of them has reported. */

@@ -72,11 +72,21 @@ export function parse(
   return { command, argv, keys: hasArity ? table.keysOf(command, argv!) : [] };
 }
 
-export function unitsOf(table: CommandTable, requests: readonly Buffer[]): Unit[] {
+/** What the resolving node knows about scripts. */
+export interface ScriptKnowledge {
+  /** Returns true if a script's source shows that it uses only the keys that it names. */
+  namesAllKeys(command: Command, argv: Argv): boolean;
+  /** True if every gateway records a transaction that has a script and names no key. 0.11.0 does not. */
+  readonly recordsKeyless: boolean;
+}
+const NO_KNOWLEDGE: ScriptKnowledge = { namesAllKeys: () => false, recordsKeyless: false };
+
+export function unitsOf(table: CommandTable, requests: readonly Buffer[], scripts = NO_KNOWLEDGE): Unit[] {
+  const withScripts = new Set<Unit>();
   const units: Unit[] = [];
   let transaction: Unit | null = null;
   for (const [i, request] of requests.entries()) {
-    const { command, keys } = parse(table, request);
+    const { command, argv, keys } = parse(table, request);
     const name = command?.fullName;
     // An `EXEC` without its `MULTI` may have run anything.
     const known = name === 'exec' && transaction === null ? null : command;
@@ -95,13 +105,16 @@ export function unitsOf(table: CommandTable, requests: readonly Buffer[]): Unit[
     unit.last = i;
     for (const key of keys) unit.keys.push(key);
     unit.effect = EFFECTS[Math.max(EFFECTS.indexOf(unit.effect), EFFECTS.indexOf(effectIn(transaction, known, keys)))];
-    unit.usesAnyKey ||= usesAnyKey(known, keys);
+    const isScript = known?.group === 'scripting' && known.becomes;
+    if (isScript) withScripts.add(unit);
+    unit.usesAnyKey ||= usesAnyKey(known, keys) && !(isScript && keys.length > 0 && scripts.namesAllKeys(known, argv!));
     if (name === 'multi') transaction = unit;
     else if (name === 'exec' || name === 'discard' || name === 'reset') transaction = null;
   }
   for (const unit of units) {
     if (unit.effect === 'messages' && unit.keys.length > 0) unit.effect = 'keys';
-    else if (unit.effect === 'keys' && unit.keys.length === 0) unit.effect = 'more';
+    else if (unit.effect === 'keys' && unit.keys.length === 0)
+      unit.effect = scripts.recordsKeyless && withScripts.has(unit) ? 'found' : 'more';
   }
   return units;
 }

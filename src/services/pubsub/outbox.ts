@@ -98,6 +98,7 @@ export class Outbox {
     const { connection, stamp } = source;
     const { relay, cluster, nodeId, secondCopies } = this.deps;
     const session = stamp?.session ?? null;
+    if (session?.hasUnseenFailure) return;
     const name =
       source.name ??
       (session && { session: session.name, sequence: stamp!.sequence, index: stamp!.published++, isCopy: false });

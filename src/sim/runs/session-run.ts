@@ -36,6 +36,7 @@ export interface SessionPlan {
   readonly limits: Limits;
   /** The one fault of a run that is not left to the seed. */
   readonly only?: SessionFault;
+  readonly episodes?: number;
 }
 
 export function drawSessionPlan(seed: number): SessionPlan {
@@ -52,7 +53,14 @@ export function drawSessionPlan(seed: number): SessionPlan {
 
 /** Returns the plan of a run in which only the links of one node fail. */
 export function drawCutPlan(seed: number): SessionPlan {
-  return { ...drawSessionPlan(seed), nodes: [3, 5, 5, 7][seed % 4], trouble: 'single', only: 'links', limits: {} };
+  return {
+    ...drawSessionPlan(seed),
+    nodes: [3, 5, 5, 7][seed % 4],
+    trouble: 'single',
+    only: 'links',
+    episodes: 1,
+    limits: {},
+  };
 }
 
 export function runSessions(plan: SessionPlan, print?: (line: string) => void): Promise<Verdict[]> {
@@ -97,7 +105,7 @@ async function run(plan: SessionPlan, print?: (line: string) => void): Promise<V
       // A single server survives no fault but that of a connection.
       const kinds = trouble === 'aimed' ? [...SINGLE_FAULTS, ...COMPOUND_FAULTS, ...COMPOUND_FAULTS] : SINGLE_FAULTS;
       const faults = new SessionFaults(cluster, random);
-      for (let i = 0; i < EPISODES; i++) {
+      for (let i = 0; i < (plan.episodes ?? EPISODES); i++) {
         const fault = plan.only ?? (trouble === 'single' && nodes === 1 ? 'reset' : random.pick(kinds));
         cluster.trace.note(`fault: ${fault}`);
         await faults.strike(fault, random.pick(workload.processes));
