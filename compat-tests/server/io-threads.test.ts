@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { hash, randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import type { Redis } from 'ioredis';
@@ -110,7 +111,42 @@ longTest('a node of 512 MB stays within its memory when clients on its thread re
     await eventually(async () => assert.ok(Number((await node.info('stats')).get('evicted_clients')) > 100 * round));
     for (const socket of sockets) socket.destroy();
   }
-  const peakKb = Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${node.child.pid}/status`, 'latin1'))![1]);
-  const mappedKb = Number(/RssFile:\s+(\d+)/.exec(readFileSync(`/proc/${node.child.pid}/status`, 'latin1'))![1]);
-  assert.ok(peakKb - mappedKb < 512 * 1024, `${peakKb - mappedKb} KB`);
+  assertWithinMemory(node);
 });
+
+function assertWithinMemory({ child }: Awaited<ReturnType<Box['node']>>): void {
+  const kb = (field: string) =>
+    Number(new RegExp(`${field}:\\s+(\\d+)`).exec(readFileSync(`/proc/${child.pid}/status`, 'latin1'))![1]);
+  assert.ok(kb('VmHWM') - kb('RssFile') < 512 * 1024, `${kb('VmHWM') - kb('RssFile')} KB`);
+}
+
+for (const threads of [1, 3]) {
+  longTest(
+    `with io-threads ${threads}, long replies that nobody reads cost neither the memory nor an idle client`,
+    async (t) => {
+      const node = await new Box(t).node({ 'io-threads': threads });
+      const idle = await Promise.all(
+        Array.from({ length: 2 * MAIN_THREAD_CONNECTIONS }, () => node.connect({ retryStrategy: () => null })),
+      );
+      await idle[0].set('large', 'x'.repeat(4e6));
+      const sockets = Array.from({ length: 100 }, () => connect(node.port, node.host).on('error', () => {}));
+      await Promise.all(sockets.map((socket) => once(socket, 'connect')));
+      for (const socket of sockets) socket.write('GET large\r\n'.repeat(5));
+      await eventually(async () => assert.ok(Number((await node.info('stats')).get('evicted_clients')) > 50));
+      await Promise.all(idle.map((redis) => redis.ping()));
+      for (const socket of sockets) socket.destroy();
+      assertWithinMemory(node);
+    },
+  );
+
+  longTest(`with io-threads ${threads}, a long message to many subscribers counts once`, async (t) => {
+    const node = await startNode(t, { directives: { 'io-threads': threads, 'maxmemory-clients': '32mb' } });
+    const sockets = Array.from({ length: 50 }, () => connect(node.port, node.host));
+    t.after(() => sockets.map((socket) => socket.destroy()));
+    for (const socket of sockets) socket.write('SUBSCRIBE news\r\n');
+    await Promise.all(sockets.map((socket) => once(socket, 'readable')));
+    assert.equal(await (await node.connect()).publish('news', 'x'.repeat(12e6)), sockets.length);
+    await eventually(async () => assert.ok(Number((await node.info('memory')).get('mem_clients_normal')) >= 12e6));
+    assert.equal((await node.info('stats')).get('evicted_clients'), '0');
+  });
+}

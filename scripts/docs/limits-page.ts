@@ -211,6 +211,10 @@ const connections = () => [
   'Beyond each of these limits, the server closes the connection:',
   limitTable([
     ['connected clients', `${setting('maxclients')}, or fewer if \`ulimit -n\` is low`],
+    [
+      'connected clients with TLS, unless `maxclients` is set',
+      `one for each ${size(plan.TLS_CLIENT_BYTES / plan.TLS_CLIENTS_SHARE)} of the memory`,
+    ],
     ['a TLS handshake, and the wait for its first bytes', `${tls.TLS_HANDSHAKE_MS / 1000} s each`],
     ['one argument', `${count(base.MAX_STRING_BYTES)} bytes, or \`proto-max-bulk-len\``],
     ['arguments of one command', count(base.MAX_COMMAND_ARGS)],
@@ -221,7 +225,10 @@ const connections = () => [
     ],
     ["a client's input that has not run yet", setting('client-query-buffer-limit', size)],
     ["a subscriber's unread output", '`client-output-buffer-limit`'],
-    ["all clients' buffers; the largest go first", '`maxmemory-clients`'],
+    [
+      "all clients' buffers, in which a long message to many subscribers counts once; the largest go first",
+      '`maxmemory-clients`',
+    ],
     ['what `MONITOR` shows of one script or transaction', 'the reply limit'],
     ['connections to the metrics port', count(http.MAX_CONNECTIONS)],
   ]),

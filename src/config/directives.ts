@@ -105,7 +105,7 @@ export const SECTIONS: Record<string, Row[]> = {
       '10000',
       'run',
       integer(1n, UINT_MAX),
-      'Maximum number of connected clients. Further clients get an error and are disconnected.',
+      'Maximum number of connected clients. Further clients get an error and are disconnected. Unless it is set, a server also takes only as many clients with TLS as its memory holds.',
     ],
   ],
   TLS: TLS_ROWS,

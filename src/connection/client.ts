@@ -211,6 +211,8 @@ export class ClientOutput {
   lastGate: OutputGate | null = null;
   /** The messages that must follow the reply of a suspended transaction, because it has subscribed. */
   afterReply: Buffer[] | null = null;
+  /** The long buffers that other clients may share and that the socket may still write from, each with `netOut` behind it. */
+  sharedWrites: { readonly buf: Buffer; readonly end: number }[] | null = null;
   /** The bytes in `gated` and `afterReply`. */
   withheldBytes = 0;
   /** Number of reply placeholders that are not filled yet. */
@@ -462,6 +464,7 @@ export class Client {
     this.id = id;
     this.createdMs = now;
     this.calls = this.netIn = this.netOut = 0;
+    this.output.sharedWrites = null;
     this.isTool = this.hasReadDatabases = false;
     this.routing.written = new WrittenPartitions();
   }

@@ -16,7 +16,7 @@ export interface Host {
   idleShare(): number;
   /** Returns the CPU time that the process or its main thread has used, in seconds. */
   cpu(of: 'process' | 'main thread'): { user: number; system: number };
-  /** Returns for how many ms the main thread has run or has waited for a core. */
+  /** Returns for how many ms the main thread has run, or has waited for a core or for an I/O thread. */
   busyMs(): number;
   /** Returns the machine's IP addresses, except loopback and link-local ones. */
   addresses(): string[];

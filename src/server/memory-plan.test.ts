@@ -24,6 +24,11 @@ test('all that a server takes fits into a small container, and a large machine g
   assert.ok(!large.isTight);
 });
 
+test('clients with TLS get a third of the memory', () => {
+  assert.equal(planMemory(configOf({}), host(512, 352)).tlsClients, 2730);
+  assert.ok(planMemory(configOf({}), host(2048, 1400)).tlsClients > 10_000);
+});
+
 test('maxmemory is as the operator says, who is told when there is less than that', () => {
   const asked = configOf({ maxmemory: '1gb', 'maxmemory-clients': '5%' });
   const plan = planMemory(asked, host(512, 352));

@@ -70,6 +70,8 @@ export interface MemoryPlan {
   script: number;
   /** The limit for the buffers and state of all clients together, in bytes (`maxmemory-clients`). */
   clients: number;
+  /** The number of clients with TLS beyond which connections are refused, unless `maxclients` is set. */
+  tlsClients: number;
   /** The limit for what all connections hold between commands, such as subscriptions and watched keys, in bytes. */
   connections: number;
   /** The limit for each of these, in bytes: cached scripts, libraries of functions, users, and tracked keys. */
@@ -87,6 +89,10 @@ export interface MemoryPlan {
 export const CLIENTS_SHARE = 1 / 4;
 /** The lower limit for the default budget of all clients' buffers, in bytes. */
 export const MIN_CLIENTS_BYTES = 64 * MB;
+
+/** A connection with TLS takes this many bytes under a light load. All of them may take this share of the total memory. */
+export const TLS_CLIENT_BYTES = 64 * 1024;
+export const TLS_CLIENTS_SHARE = 1 / 3;
 
 /** The share of the total memory, and of V8's heap limit, that each table which can't move to disk may use. */
 export const TABLE_SHARE = 1 / 16;
@@ -119,6 +125,7 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
     spare: Math.max(OWN_BYTES, total - OWN_BYTES),
     script: Math.min(LUA_MEMORY_BYTES, total * LUA_SHARE),
     clients: clientBytes(config, keys) || Math.max(MIN_CLIENTS_BYTES, total * CLIENTS_SHARE),
+    tlsClients: Math.floor((total * TLS_CLIENTS_SHARE) / TLS_CLIENT_BYTES),
     connections: 2 * table,
     table,
     queue: total * QUEUE_SHARE,

@@ -342,7 +342,7 @@ export const DYNAMO_FIGURES = [
   ]),
   table('Latency and background work', NODE, [
     gauge('main_thread_busy_percent', (s) => (100 * s.busy.share).toFixed(1),
-      `The share of the last ${BUSY_WINDOW_SECONDS} s in which the main thread has run or has waited for a core. The field has it in percent.`,
+      `The share of the last ${BUSY_WINDOW_SECONDS} s in which the main thread has run, or has waited for a core or for an I/O thread. The field has it in percent.`,
       { name: 'main_thread_busy_ratio', read: (s) => s.busy.share }),
     counter('slow_requests', (s) => s.slowRequests.count, 'Requests that have entered the log of `DYNAMO SLOW`.'),
     field('sla_ms', (s) => s.config.num('sla-ms'), 'The latency target, `sla-ms`.'),

@@ -12,6 +12,7 @@ import { setTimeout } from 'node:timers';
 import { MessageChannel, type Transferable, Worker } from 'node:worker_threads';
 import { putU32 } from '../../base/bytes.ts';
 import { exposeCollector } from '../os/heap.ts';
+import { mainThread } from '../os/system.ts';
 import type { OnAdmitted, Place } from './entrance.ts';
 import * as io from './io-protocol.ts';
 import { MAX_EVENT_BYTES, NO_BYTES, newRingMemory, RingReader, RingWriter } from './io-ring.ts';
@@ -251,8 +252,11 @@ export class IoWorker implements Carrier {
   /** Publishes all orders, and waits for room if necessary. */
   private publish(): void {
     const { orders } = this;
-    for (orders.publish(); orders.isFull && !this.isStuck; orders.publish())
+    for (orders.publish(); orders.isFull && !this.isStuck; orders.publish()) {
+      const began = performance.now();
       this.isStuck = !orders.awaitReader(STUCK_MS);
+      mainThread.blockedMs += performance.now() - began;
+    }
     this.isStuck &&= orders.isFull;
   }
 

@@ -183,10 +183,13 @@ export function openFilesLimit(): number {
 /** Linux: the ns for which this thread has run, and those for which it has waited for a core. */
 const THREAD_TIMES = '/proc/thread-self/schedstat';
 
+/** The ms for which the main thread has waited for an I/O thread. It can serve nobody then, although it does not run. */
+export const mainThread = { blockedMs: 0 };
+
 /** Where the system does not tell, the result is the time for which the event loop was not idle. */
 function busyMs(): number {
   const [ran, waited] = textOf(THREAD_TIMES).split(' ').map(Number);
-  return ran > 0 ? (ran + waited) / 1e6 : performance.eventLoopUtilization().active;
+  return ran > 0 ? (ran + waited) / 1e6 + mainThread.blockedMs : performance.eventLoopUtilization().active;
 }
 
 /** The threads whose memory counts as buffers of the process. */

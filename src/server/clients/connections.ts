@@ -25,6 +25,9 @@ export class Connections {
   readonly input: InputFlow;
   private readonly ids: ClientIds;
   private readonly warnings: RefusalWarnings;
+  /** The number of clients with TLS that fit into the memory, and of those that are connected. */
+  maxTlsClients = Number.POSITIVE_INFINITY;
+  private tlsClients = 0;
   private lastSerial = 0;
   private readonly server: Server;
   private readonly output: Output;
@@ -34,7 +37,7 @@ export class Connections {
   /** @param onGone Called once for each client that has been closed. */
   constructor(dispatch: Dispatch<ClusterRouting>, onGone: (client: Client) => void) {
     this.server = dispatch.server;
-    this.limits = new ClientLimits(dispatch.server);
+    this.limits = new ClientLimits(dispatch.server, dispatch.output);
     this.ids = new ClientIds(dispatch.server.nodeId);
     this.warnings = new RefusalWarnings(dispatch.server);
     this.output = dispatch.output;
@@ -43,9 +46,11 @@ export class Connections {
     this.input = new InputFlow(dispatch, this);
   }
 
-  /** The number of further clients that `maxclients` allows. */
+  /** The number of further clients that `maxclients` allows. Unless the operator has set it, so must the memory. */
   get freeClientSlots(): number {
-    return this.server.config.num('maxclients') - this.clients.size;
+    const { config } = this.server;
+    const free = config.num('maxclients') - this.clients.size;
+    return config.isGiven('maxclients') ? free : Math.min(free, this.maxTlsClients - this.tlsClients);
   }
 
   /** @param isSentinel true if the client has connected to `sentinel-port` */
@@ -65,6 +70,7 @@ export class Connections {
     server.users.beginAsDefault(client);
     client.input.parser.maxBulkBytes = Math.min(server.config.num('proto-max-bulk-len'), MAX_STRING_BYTES);
     this.clients.set(client.id, client);
+    if (connection.isTls) this.tlsClients++;
     if (input.isThrottled) client.state.hold(HOLD.throttle);
     connection.handler = {
       onData: (buf, start, end) => input.onData(client, buf, start, end),
@@ -165,6 +171,7 @@ export class Connections {
     if (client.isClosed) return;
     client.state.moveTo('closed');
     this.clients.delete(client.id);
+    if (client.connection.isTls) this.tlsClients--;
     this.input.onClientGone(client);
     this.output.queues.onClientGone(client);
     this.onGone(client);

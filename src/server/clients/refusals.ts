@@ -25,7 +25,7 @@ const WRONG_PORT = 'a client speaks TLS at a port without it, and was disconnect
 const PLAIN_SENTINEL =
   'a client speaks TLS at sentinel-port, and was disconnected. Set sentinel-tls yes for such clients';
 const TOO_MANY =
-  'a client was refused, because maxclients is reached. Raise that directive, or look for idle connections in CLIENT LIST';
+  'a client was refused, because maxclients is reached, or the memory holds no more clients with TLS. Raise either, or look for idle connections in CLIENT LIST';
 export const NO_SLOT = '-ERR max number of clients reached\r\n';
 /** The minimum interval between two of these warnings with the same text, in ms. */
 const WARNING_MS = 60_000;
