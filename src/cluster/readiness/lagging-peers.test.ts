@@ -19,6 +19,7 @@ function pair(isStarting = () => false) {
     const peers = { self: other === 'a' ? 'b' : 'a', epoch: 0, byId, isHealthy: (): boolean => true };
     const readiness = {
       localReasonsToAvoid: () => new Map<string, AvoidReason>(other === 'b' && isStarting() ? [['a', 'starting']] : []),
+      expectHandover() {},
       invalidateRoutes: () => peers.epoch++,
     };
     const messages = new MessageHandlers(new QuietLog());

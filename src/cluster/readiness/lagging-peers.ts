@@ -31,7 +31,7 @@ interface Deps {
   peers: Peers;
   messages: Pick<MessageHandlers, 'on'>;
   hints: { byOwner(): Iterable<[owner: string, count: number]> };
-  readiness: { localReasonsToAvoid(): Map<string, AvoidReason>; invalidateRoutes(): void };
+  readiness: { localReasonsToAvoid(): Map<string, AvoidReason>; invalidateRoutes(): void; expectHandover(): void };
 }
 
 /** A node is avoided once it is owed `MANY_HINTS` hints, and until it is owed fewer than `FEW_HINTS`. */
@@ -42,6 +42,7 @@ export class LaggingPeers {
   private readonly deps: Deps;
   /** The nodes that this node reports, each with the reason that applied when the report was made. */
   private ownReport: ReadonlyMap<string, AvoidReason> = new Map();
+  private hadDeadLinks = false;
   private readonly reports: PeerFact<typeof LAGGING.payload>;
 
   constructor(deps: Deps) {
@@ -53,7 +54,7 @@ export class LaggingPeers {
         own: () => (this.ownReport.size > 0 ? [...this.ownReport.keys()] : undefined),
         onHeard: (peer, ids) => {
           if (ids.length === 0) this.reports.forget(peer);
-          deps.readiness.invalidateRoutes();
+          this.onChange();
         },
       },
     );
@@ -70,10 +71,23 @@ export class LaggingPeers {
 
   /** Returns true if the node is reported together with its reporter, as both ends of a dead link are. */
   hasDeadLink(id: string): boolean {
+    return this.reportsOfDeadLinks().some((ids) => ids.includes(id));
+  }
+
+  private reportsOfDeadLinks(): (readonly string[])[] {
     const { peers } = this.deps;
-    const isOfLinks = ([reporter, ids]: readonly [string, readonly string[]]) =>
-      ids.length > 1 && ids.includes(reporter) && ids.includes(id) && peers.isHealthy(reporter);
-    return isOfLinks([peers.self, [...this.ownReport.keys()]]) || this.reports.heard.entries().some(isOfLinks);
+    return [[peers.self, [...this.ownReport.keys()]] as const, ...this.reports.heard]
+      .filter(([reporter, ids]) => ids.length > 1 && ids.includes(reporter) && peers.isHealthy(reporter))
+      .map(([, ids]) => ids);
+  }
+
+  /** A dead link that comes or goes moves partitions between nodes that run, so they hand them over. */
+  private onChange(): void {
+    const { readiness } = this.deps;
+    const hasDeadLinks = this.reportsOfDeadLinks().length > 0;
+    if (hasDeadLinks || this.hadDeadLinks) readiness.expectHandover();
+    this.hadDeadLinks = hasDeadLinks;
+    readiness.invalidateRoutes();
   }
 
   get isEmpty(): boolean {
@@ -92,7 +106,7 @@ export class LaggingPeers {
     const hasSameNodes = report.size === previous.size && [...report.keys()].every((id) => previous.has(id));
     if (hasSameNodes) return;
     this.ownReport = report;
-    readiness.invalidateRoutes();
+    this.onChange();
     void this.reports.tell([...report.keys()]);
   }
 

@@ -153,6 +153,10 @@ export class Readiness {
     return this.parts.handover.isExpected;
   }
 
+  expectHandover(): void {
+    this.parts.handover.expect();
+  }
+
   /** Returns true if commands may run without a quorum read first. Being provisionally in sync is enough for that. */
   isInSync(partition: number): boolean {
     return this.parts.repair.syncState.isInSync(partition);

@@ -167,7 +167,8 @@ function takeTransaction(c: CommandContext): Argv {
   client.routing.concernsConnection = transaction.concernsConnection;
   client.routing.seesMore = transaction.seesMore;
   client.routing.reach = transaction.reach;
-  if (client.stamp !== null) client.stamp.hasScript = transaction.hasScript;
+  if (client.stamp !== null)
+    client.stamp.hasScript = transaction.commands.some(({ argv }) => c.table.resolve(argv)!.group === 'scripting');
   return body;
 }
 

@@ -155,7 +155,10 @@ export class Suspension {
     if (!this.redeem(ticket)) return;
     this.executor.beginTick();
     this.errors.logIfLimit(command, error);
-    this.errors.replyRejected(client, command, this.executor.output.select(client), error.message);
+    const out = this.executor.output.select(client);
+    const before = out.pos;
+    this.errors.replyRejected(client, command, out, error.message);
+    this.executor.output.offerError(client, before);
     const release = client.progress?.release;
     client.endCommand();
     this.end(client);
@@ -249,6 +252,7 @@ export class Suspension {
       // A blocking command ran on an internal client, whose errors are not counted, so its error is counted here.
       if (started === null) commandStats.countError(command.stat, out.buf, before, out.pos, hasRun);
       else if (executor.server.hotKeys.isOn) commandStats.countLateReply(command, own, client.db, out.pos - before);
+      executor.output.offerError(client, before);
       client.endCommand();
       this.end(client);
     };

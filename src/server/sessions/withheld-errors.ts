@@ -8,6 +8,7 @@
  * - Otherwise the client gets the error, as it would without a session.
  */
 
+import { forClients } from '../../base/error-codes.ts';
 import * as errors from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { ReplyPlaceholder } from '../../connection/client.ts';
@@ -16,7 +17,8 @@ import { reaches } from '../../services/failover/standing.ts';
 import type { Runner } from '../execution/runner.ts';
 import { HOLD_MS, type Validation } from './validation.ts';
 
-const textsOf = (...list: errors.ReplyError[]) => new Set(list.map((error) => errors.errorBytes(error).latin1Slice()));
+const textsOf = (...list: errors.ReplyError[]) =>
+  new Set(list.map((error) => forClients(errors.errorBytes(error).latin1Slice())));
 const DOUBTS = textsOf(errors.MAY_HAVE_RUN, errors.TOO_FEW_COPIES);
 const TOO_FEW = textsOf(errors.NO_HOMES_TO_READ, errors.NO_HOMES_TO_WRITE);
 /** These say that nothing was changed. */
@@ -63,7 +65,7 @@ export class WithheldErrors {
   private withholds(placeholder: ReplyPlaceholder, error: Buffer): boolean {
     const { session, isCovered, isPart, wasWithheld } = placeholder.stamp!;
     if (session === null || error.length > MAX_ERROR_BYTES) return false;
-    const text = error.latin1Slice();
+    const text = forClients(error.latin1Slice());
     if (!DOUBTS.has(text) && !REFUSALS.has(text)) return false;
     session.hasUnseenFailure ||= !isOpen(session);
     if (!isCovered || isPart || wasWithheld || !isOpen(session) || this.validation.isIsolated) return false;
