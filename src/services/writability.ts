@@ -1,6 +1,6 @@
 /** Says whether a node takes new clients and writes. The probes and the choice of the Sentinels' master both ask this. */
 import type { Server } from './context.ts';
-import { lacksPeersForWrites } from './failover/standing.ts';
+import { lacksPeersForWrites, standingOf } from './failover/standing.ts';
 
 function whyNotServing({ store, routing }: Server): string | null {
   return store.loss.whyNotServing ?? routing?.cluster.status.whyNotReady() ?? null;
@@ -23,7 +23,7 @@ export function whyNotWritable(server: Server): string | null {
   return whyNotServing(server) ?? whyNoWrites(server);
 }
 
-function whyNoWrites({ store, routing, keys }: Server): string | null {
+function whyNoWrites({ store, routing, keys, clock }: Server): string | null {
   const cluster = routing?.cluster;
   // Other nodes coordinate the writes of a node whose disk refuses them.
   const hasHelp = cluster?.ring.members.some((id) => id !== cluster.self && cluster.peers.isHealthy(id));
@@ -32,6 +32,7 @@ function whyNoWrites({ store, routing, keys }: Server): string | null {
   if (cluster.readiness.node() === 'starved') return 'it stalls again and again';
   if (cluster.readiness.node() === 'overdue') return 'it fetches its partitions again';
   if (lacksPeersForWrites(cluster, keys.groups)) return 'it reaches too few of its peers to accept any write';
-  // Both ends of one dead link are equally well off. A node with several is the one that fails.
-  return cluster.deadLinks.count > 1 ? 'its links to several members are down' : null;
+  return standingOf(cluster, clock.monotonic()) === 'cut-off' && cluster.deadLinks.hasAny
+    ? 'its links to several members are down'
+    : null;
 }

@@ -71,10 +71,6 @@ export class DeadLinks {
     return this.byOtherEnd.size > 0;
   }
 
-  get count(): number {
-    return this.byOtherEnd.size;
-  }
-
   /** Returns the ids of the nodes at the other ends of this node's dead links. */
   otherEnds(): Iterable<string> {
     return this.byOtherEnd.keys();

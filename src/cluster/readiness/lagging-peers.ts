@@ -63,28 +63,24 @@ export class LaggingPeers {
   /** Returns true if this node or a healthy peer reports the node. */
   has(id: string): boolean {
     if (this.ownReport.has(id)) return true;
-    // An unreachable peer cannot retract its report, so that report is ignored.
-    for (const [reporter, ids] of this.reports.heard)
-      if (ids.includes(id) && this.deps.peers.isHealthy(reporter)) return true;
+    for (const reporter of this.reports.heard.keys()) if (this.isReportedBy(reporter, id)) return true;
     return false;
   }
 
-  /** Returns true if the node is reported together with its reporter, as both ends of a dead link are. */
-  hasDeadLink(id: string): boolean {
-    return this.reportsOfDeadLinks().some((ids) => ids.includes(id));
-  }
-
-  private reportsOfDeadLinks(): (readonly string[])[] {
+  /** Returns true if one node reports another. An unreachable peer can't retract its report, so that is ignored. */
+  isReportedBy(reporter: string, id: string): boolean {
     const { peers } = this.deps;
-    return [[peers.self, [...this.ownReport.keys()]] as const, ...this.reports.heard]
-      .filter(([reporter, ids]) => ids.length > 1 && ids.includes(reporter) && peers.isHealthy(reporter))
-      .map(([, ids]) => ids);
+    if (reporter === peers.self) return this.ownReport.has(id);
+    return !!this.reports.heard.get(reporter)?.includes(id) && peers.isHealthy(reporter);
   }
 
   /** A dead link that comes or goes moves partitions between nodes that run, so they hand them over. */
   private onChange(): void {
     const { readiness } = this.deps;
-    const hasDeadLinks = this.reportsOfDeadLinks().length > 0;
+    // An end of a dead link reports itself together with the other end.
+    const hasDeadLinks =
+      this.ownReport.values().some((reason) => reason === 'dead-link') ||
+      this.reports.heard.entries().some(([reporter, ids]) => ids.length > 1 && ids.includes(reporter));
     if (hasDeadLinks || this.hadDeadLinks) readiness.expectHandover();
     this.hadDeadLinks = hasDeadLinks;
     readiness.invalidateRoutes();

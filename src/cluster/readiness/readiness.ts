@@ -95,9 +95,14 @@ export class Readiness {
     return this.parts.laggingPeers.has(id);
   }
 
-  /** Returns true if the node is one end of a dead link, as far as this node knows. */
-  hasDeadLink(id: string): boolean {
-    return this.parts.laggingPeers.hasDeadLink(id);
+  /** Returns how many of a partition's home replicas avoid the node. One with more dead links to them has more. */
+  objections(id: string, homes: readonly string[]): number {
+    return homes.filter((home) => this.parts.laggingPeers.isReportedBy(home, id)).length;
+  }
+
+  /** Returns true if this node's link to the other is down, but further nodes reach both. */
+  isRelayed(id: string): boolean {
+    return this.parts.deadLinks.relayTo(id) !== undefined;
   }
 
   /** True if neither this node nor a linked peer reports a node to avoid. */

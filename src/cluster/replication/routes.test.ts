@@ -67,7 +67,8 @@ class World {
       readiness: {
         rank: (id) => (this.behind.has(id) ? 'avoid' : 'ready'),
         isAvoided: (id) => this.behind.has(id),
-        hasDeadLink: () => false,
+        objections: () => 1,
+        isRelayed: () => false,
         avoidsNobody: false,
         warmingPattern: () => '',
       },

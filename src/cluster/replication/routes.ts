@@ -47,7 +47,7 @@ export interface RouteDeps {
   journal: Journal;
   self: string;
   options: RouteOptions;
-  readiness: Pick<Readiness, 'rank' | 'isAvoided' | 'hasDeadLink' | 'avoidsNobody' | 'warmingPattern'>;
+  readiness: Pick<Readiness, 'rank' | 'isAvoided' | 'objections' | 'isRelayed' | 'avoidsNobody' | 'warmingPattern'>;
 }
 
 /** The coordinator and the replica sets of one or more partitions, as this node sees them in one epoch. */
@@ -248,27 +248,25 @@ export class Routes {
 
   /**
    * Returns the first healthy node of the preference list, or undefined if there is none. A node whose disk refuses
-   * writes, or that is less ready than a healthy home replica, is chosen only if there is no other.
+   * writes, or that is less ready than a healthy home replica, is chosen only if there is no other. A node whose
+   * own links keep it from the replicas passes the partition's commands on to a peer.
    */
   private chooseCoordinator(partition: number): string | undefined {
     const { peers } = this;
     const list = this.ring.preferenceList(partition);
     const isFit = (id: string) => peers.isHealthy(id) && !this.refusesWrites(id) && !this.hasReadier(partition, id);
-    const isWhole = (id: string) => isFit(id) && !this.readiness.isAvoided(id);
-    const standIn = this.hasNoWholeHome(partition) ? list.find(isWhole) : undefined;
-    return standIn ?? list.find(isFit) ?? list.find((id) => peers.isHealthy(id));
+    const chosen = list.find(isFit) ?? list.find((id) => peers.isHealthy(id));
+    if (chosen !== this.self || !this.isCutFromReplicas(partition)) return chosen;
+    const others = list.filter((id) => id !== this.self && peers.isHealthy(id));
+    return others.find((id) => !this.readiness.isAvoided(id)) ?? others[0] ?? chosen;
   }
 
-  /**
-   * Returns true if each home replica that runs has a dead link. Some nodes could then not reach it, or it could not
-   * reach the other replicas, so all nodes let one with all its links coordinate.
-   */
-  private hasNoWholeHome(partition: number): boolean {
-    const { ring, peers, readiness } = this;
-    if (this.areAllHealthy) return false;
+  /** Returns true if this node reaches too few home replicas for two copies or a minimum, while other nodes reach more. */
+  private isCutFromReplicas(partition: number): boolean {
+    const { ring, peers, options, readiness } = this;
     const homes = ring.homes(partition);
-    const whole = homes.filter((id) => !readiness.hasDeadLink(id));
-    return whole.length < homes.length && !whole.some((id) => peers.isHealthy(id));
+    const needed = Math.min(homes.length, Math.max(2, options.writeMin(partition), options.readMin(partition)));
+    return homes.filter((id) => peers.isHealthy(id)).length < needed && homes.some((id) => readiness.isRelayed(id));
   }
 
   private refusesWrites(id: string): boolean {
@@ -285,7 +283,8 @@ export class Routes {
 
   /** Returns the node's rank as a number, which is lowest for a node that is ready. */
   private unreadiness(id: string, partition: number): number {
-    return RANK_ORDER[this.readiness.rank(id, partition)];
+    const rank = this.readiness.rank(id, partition);
+    return RANK_ORDER[rank] + (rank === 'avoid' ? this.readiness.objections(id, this.ring.homes(partition)) : 0);
   }
 
   /** Returns true if a healthy home replica is readier to coordinate the partition than the node `than`. */

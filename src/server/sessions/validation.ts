@@ -95,11 +95,16 @@ export class Validation {
   sweep(): void {
     const { cluster, listener, attempt } = this;
     const now = this.runner.clock.monotonic();
+    const standing = standingOf(cluster, now);
     if (now - this.renewedAt > LEASE_MS) this.epoch = NO_EPOCH;
-    if (hasMajority(standingOf(cluster, now)) && (this.isCurrent || !listener.isInUse)) this.doubtedSince = null;
+    if (hasMajority(standing) && (this.isCurrent || !listener.isInUse)) this.doubtedSince = null;
     else this.doubtedSince ??= now;
-    if (!listener.isInUse || (this.isCurrent && now - this.renewedAt < RENEW_MS)) return;
-    if (attempt.epoch !== cluster.routes.epoch || (attempt.isOver && now - attempt.at >= RETRY_MS)) this.validate(now);
+    // A node with several dead links may still reach a majority, but its clients should leave.
+    if (standing === 'cut-off') this.expire();
+    else if (listener.isInUse && !(this.isCurrent && now - this.renewedAt < RENEW_MS)) {
+      if (attempt.epoch !== cluster.routes.epoch || (attempt.isOver && now - attempt.at >= RETRY_MS))
+        this.validate(now);
+    }
   }
 
   private validate(now: number): void {

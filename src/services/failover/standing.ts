@@ -16,7 +16,7 @@ type ClusterView = Pick<Cluster, 'ring' | 'peers' | 'stopping'>;
  * - `self`: it is this node.
  * - `heard`: it is healthy, and has just sent something.
  * - `quiet`: it is healthy, but has sent nothing for two heartbeats, so it may be suspected next.
- * - `relayed`: only its link is down, because other nodes reach it, or may yet say so.
+ * - `relayed`: only its link is down, because other nodes reach it.
  * - `silent`: no node that this one reaches hears it. It may still run.
  * - `gone`: its machine refuses connections, so its process has ended.
  */
@@ -28,19 +28,24 @@ export type MemberState = 'self' | 'heard' | 'quiet' | 'relayed' | 'silent' | 'g
  * - `majority`: it reaches more than half of the members, counting itself.
  * - `fading`: it still does, but has lost a member and hears no other. A node that is cut off suspects its peers one
  *   after the other, and must not blame the first of them meanwhile.
- * - `unknown`: it has no majority, but has just started or stalled, and so knows nothing about its peers.
- * - `cut-off`: it has no majority, and another node may have one. Its clients are better off there.
+ * - `unknown`: it has no majority, but is still finding out about its peers.
+ * - `cut-off`: its clients may be better off at another node, which has a majority or more links.
  * - `minority`: no node can have a majority.
  * - `last`: the processes of all other members have ended.
  */
 export type Standing = 'majority' | 'fading' | 'unknown' | 'cut-off' | 'minority' | 'last';
 
-/** Decides whether this node has a majority, is the one that is cut off, or is all that its clients have. */
-export function standingAmong(members: readonly MemberState[], isStarting: boolean): Standing {
+/**
+ * Decides whether this node has a majority, is the one that is cut off, or is all that its clients have.
+ * @param isInquiring true if it has just started or stalled, or asks whether others reach a member that it has lost
+ */
+export function standingAmong(members: readonly MemberState[], isInquiring: boolean): Standing {
   const count = (...states: MemberState[]) => members.filter((state) => states.includes(state)).length;
   const healthy = count('self', 'heard', 'quiet');
+  // Both ends of one dead link are equally well off. A node with several is the one that fails.
+  if (count('relayed') > 1) return 'cut-off';
   if (2 * healthy > members.length) return healthy < members.length && count('heard') === 0 ? 'fading' : 'majority';
-  if (isStarting) return 'unknown';
+  if (isInquiring) return 'unknown';
   // The node that relays has more links than this one.
   if (count('relayed') > 0 || 2 * count('silent', 'quiet') > members.length) return 'cut-off';
   return count('self', 'gone') === members.length ? 'last' : 'minority';
@@ -57,9 +62,9 @@ export function standingOf(cluster: Cluster, now: number): Standing {
     if (id === peers.self) return 'self';
     if (peers.isHealthy(id)) return now - (peers.detector.heardAt(id) ?? 0) <= 2 * HEARTBEAT_MS ? 'heard' : 'quiet';
     if (peers.byId.get(id)?.isGone) return 'gone';
-    return deadLinks.isProbing || deadLinks.relayTo(id) !== undefined ? 'relayed' : 'silent';
+    return deadLinks.relayTo(id) !== undefined ? 'relayed' : 'silent';
   };
-  return standingAmong(ring.members.map(stateOf), readiness.isStarting);
+  return standingAmong(ring.members.map(stateOf), readiness.isStarting || deadLinks.isProbing);
 }
 
 /** Returns true if this node reaches a member, directly or through another node. */
