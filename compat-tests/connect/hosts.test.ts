@@ -53,7 +53,8 @@ for (const kind of cases(['a user with few rights'], ['a plain Redis']))
       const redis = await open(t, hosts, { username: 'few', password: 'p', silenceTimeout: 600 });
       relays.find(({ host }) => host.endsWith(`:${redis.options.port}`))!.isSilent = true;
       const began = performance.now();
-      assert.deepEqual(await Promise.all([redis.incr('n'), redis.get('n')].map(outcome)), ['INDOUBT', null]);
+      const expected = kind === 'a plain Redis' ? ['INDOUBT', null] : [1, '1'];
+      assert.deepEqual(await Promise.all([redis.incr('n'), redis.get('n')].map(outcome)), expected);
       assert.ok(performance.now() - began >= 400);
     },
   );

@@ -1,7 +1,8 @@
 // @isolation simulated @quick
 /**
  * Each declared message of the bus keeps the bytes of 0.11.0. `message-bytes.json` has payloads in that release's
- * formats, nearly all of them recorded from its simulated clusters, with what each of them means.
+ * formats, nearly all of them recorded from its simulated clusters, with what each of them means. A newer kind has a
+ * sample of its first format.
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

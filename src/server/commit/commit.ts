@@ -250,7 +250,8 @@ export class Commit {
     if (breaks.tellsAtOnce) {
       for (const run of current.effects) run();
       current.effects = null;
-    } else if (runner.publisher.hasPublished && !breaks.overtakesWrites) this.publishInTurn(client);
+    } else if (runner.publisher.hasPublished && client.stamp?.note !== 'with reply' && !breaks.overtakesWrites)
+      this.publishInTurn(client);
   }
 
   /**

@@ -2,6 +2,7 @@
  * The steps that the routing of one key (`router`) and of several keys (`many-keys`) share: the facts about a key, the
  * reasons to wait or to refuse, and the admission of a command that runs on this node.
  */
+
 import { assert } from '../../base/assert.ts';
 import { NO_HOMES_TO_READ, NO_HOMES_TO_WRITE, READ_ONLY_DISK } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
@@ -12,6 +13,7 @@ import type { Command } from '../../commands/core/table.ts';
 import type { Client } from '../../connection/client.ts';
 import type { WaitReason } from '../../connection/wait-reasons.ts';
 import type { Argv } from '../../resp/argv.ts';
+import { standingOf } from '../../services/failover/standing.ts';
 import type { CurrentCommand } from '../commit/current-command.ts';
 import type { Reruns } from '../commit/reruns.ts';
 import { isForwarded, isPinned, isRerun } from '../execution/internal-client.ts';
@@ -149,8 +151,10 @@ export class KeyChecks {
   /** Refuses the command and returns true if too few home replicas are healthy for the configured minimum of copies. */
   refuseBelowMinimum(client: Client, { write }: Command, route: Route): boolean {
     if (!lacksHomes(route, write ? route.write : route.read)) return false;
-    // The sender's route is outdated if this node would forward the command itself.
-    if (route.coordinator !== null && this.forwardReceiver.returnIfFirstRun(client)) return true;
+    // The fault may lie with this node's own links. Its peers are then about to choose another coordinator.
+    const mayBeAtFault = () =>
+      this.cluster.deadLinks.hasAny || standingOf(this.cluster, this.runner.clock.monotonic()) === 'cut-off';
+    if (isForwarded(client) && mayBeAtFault() && this.forwardReceiver.returnIfFirstRun(client)) return true;
     this.runner.refuseNow(client, write ? NO_HOMES_TO_WRITE : NO_HOMES_TO_READ);
     return true;
   }

@@ -24,6 +24,7 @@ import type { Client } from '../../connection/client.ts';
 import { EVERYTHING, NO_KEYS, recordedStamp, Session, type Stamp } from '../../connection/stamp.ts';
 import { sleep } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
+import { isInternal } from '../execution/internal-client.ts';
 import type { Outcome, Runner, SessionGate, Standing, Ticket } from '../execution/runner.ts';
 import { recordedReply } from '../forwarding/backup-reply.ts';
 import type { Holders } from './holders.ts';
@@ -256,9 +257,10 @@ export class Gateway implements SessionGate {
    * Defers the reply from `start` on, and the messages, until the command's reads are confirmed and a majority has its
    * note. The connection's later commands wait meanwhile, so that none of them overtakes it.
    */
-  private replyAfterNote(stamp: Stamp, start: number): void {
+  private replyAfterNote(client: Client, stamp: Stamp, start: number): void {
     const { runner } = this;
-    const { w } = runner.output;
+    const { output } = runner;
+    const { w } = output;
     const [effects, later, reply] = [runner.effects!, runner.deferred, copyOf(w.buf, start, w.pos)];
     const isKept = later === null && stamp.keeps(reply.length);
     const recorded = isKept ? recordedReply(reply, runner.publisher.published) : UNSURE;
@@ -268,9 +270,12 @@ export class Gateway implements SessionGate {
     stamp.note = 'with reply';
     runner.effects = [isConfirmed.resolve];
     runner.deferred = isConfirmed.promise.then(async () => {
+      if (!isInternal(client) && client.isBehind)
+        await new Promise<void>((resolve) => output.runInTurn(output.addTurn(client), [resolve]));
       if (!(await this.insistOnNote(stamp, recorded))) throw SESSION_OVER;
-      runner.output.wake();
-      for (const run of effects) run();
+      output.wake();
+      if (isInternal(client) && client.replyPlaceholder !== null) output.runInTurn(client.replyPlaceholder, effects);
+      else for (const run of effects) run();
       return later ?? ((out) => out.rawBytes(reply));
     });
   }
@@ -288,9 +293,9 @@ export class Gateway implements SessionGate {
   }
 
   /** A node that is alone records each reply at once, because nothing can roll it back. A group has its receipts. */
-  onRan(stamp: Stamp, command: Command, buf: Buffer, start: number, end: number): void {
+  onRan(client: Client, stamp: Stamp, command: Command, buf: Buffer, start: number, end: number): void {
     const { cluster, runner } = this;
-    if (this.needsNote(stamp, command)) this.replyAfterNote(stamp, start);
+    if (this.needsNote(stamp, command)) this.replyAfterNote(client, stamp, start);
     if (!this.holders.isAlone || !(command.mayReplicate || command.keyed)) return;
     const { group } = runner.groupGuard;
     if (group !== null && cluster?.groups.at(group.slot)) return;

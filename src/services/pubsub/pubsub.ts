@@ -1,3 +1,10 @@
+/**
+ * Builds the parts of Pub/Sub, and connects them to the cluster and to other sites (docs/internals/MESSAGES.md).
+ *
+ * A message leaves through the `outbox` of its publisher's node, and reaches the `subscribers` of each node through that
+ * node's `inbox`. The `audience` counts the subscribers of all nodes. A subscriber that has lost its node gets what it
+ * has missed from the `replay`.
+ */
 import { ByteReader } from '../../base/bytes.ts';
 import type { Repeats } from '../../base/repeats.ts';
 import { PUBLISHED } from '../../cluster/bus/messages.ts';

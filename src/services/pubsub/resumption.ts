@@ -1,3 +1,10 @@
+/**
+ * Lets a subscriber go on at another node without missing a message (`CLIENT CAPA resume`).
+ *
+ * Such a subscriber is told its *position*: for each origin, the number up to which it has been given all its messages.
+ * The position precedes each confirmation of a subscription, so it never reaches back before one. At its next node the
+ * subscriber subscribes again, and `DYNAMO RESUME` then gives it the kept messages beyond its position (`replay.ts`).
+ */
 import type { Client } from '../../connection/client.ts';
 import type { Relayed } from './batch-reader.ts';
 import type { KeptMessages } from './kept-messages.ts';

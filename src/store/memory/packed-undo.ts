@@ -7,7 +7,7 @@
  */
 
 import { compareBytes, textOf } from '../../base/bytes.ts';
-import { ChainedTable } from '../../base/chained-table.ts';
+import { ChainedTable } from './chained-table.ts';
 import type { PackedKeys } from './packed-keys.ts';
 import { HAS_UNDO_RECORDS } from './packed-records.ts';
 import type { RecordAddress } from './slab.ts';

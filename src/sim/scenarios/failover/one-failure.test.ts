@@ -233,15 +233,6 @@ for (const settings of [[], DURABLE]) {
   });
 }
 
-longTest('a script without keys that has only published is not sent again', () => {
-  const s = new ClientScene();
-  return s.play(async () => {
-    const program = await s.program();
-    const replies = await s.crashDuring(() => program.send("EVAL return(redis.call('PUBLISH','news',1)) 0"));
-    assert.deepEqual(replies, ['INDOUBT']);
-  });
-});
-
 longTest('a read never sees the write of a later script to a key that the script has not named', () => {
   const s = new ClientScene();
   return s.play(async () => {

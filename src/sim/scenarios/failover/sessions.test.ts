@@ -8,13 +8,17 @@ import { problemsOf } from '../../checkers/verdict.ts';
 import { GROUP, ORDINARY } from '../../clients/session-workload.ts';
 import { bulkSeeds, laterTest, tieredTest, tiers } from '../../effort.ts';
 import type { SessionFault } from '../../faults/session-faults.ts';
-import { drawSessionPlan, runSessions, type SessionPlan } from '../../runs/session-run.ts';
+import { drawCutPlan, drawSessionPlan, runSessions, type SessionPlan } from '../../runs/session-run.ts';
 import { planted } from '../../world/planted.ts';
 
 const problemsIn = async (plan: SessionPlan) => problemsOf(await runSessions(plan));
 
 tieredTest('random runs with sessions pass', async () => {
   for (const seed of bulkSeeds(2, 60)) assert.deepEqual(await problemsIn(drawSessionPlan(seed)), [], `seed ${seed}`);
+});
+
+tieredTest('random runs in which the links of one node fail pass', async () => {
+  for (const seed of bulkSeeds(1, 24)) assert.deepEqual(await problemsIn(drawCutPlan(seed)), [], `seed ${seed}`);
 });
 
 /** A bug must show within this many seeds of its fault. */
@@ -26,6 +30,7 @@ const BUGS: [Break, SessionFault, string, RegExp, Partial<SessionPlan>?][] = [
   ['ignoresLaterWrite', 'lone-copy', ORDINARY, /two increments|twice/],
   ['decidesAlone', 'isolate', ORDINARY, /each write runs once|twice/, { trouble: 'single', isCache: true }],
   ['replaysTooFew', 'vanish', ORDINARY, /the message \S+ is lost/, { trouble: 'single' }],
+  ['confirmsLoneMessage', 'links', ORDINARY, /the message \S+ is (lost|out of order)/, { trouble: 'single', nodes: 5 }],
 ];
 
 for (const [bug, only, prefix, complaint, more] of tiers([], BUGS.slice(0, 2), BUGS.slice(2)))

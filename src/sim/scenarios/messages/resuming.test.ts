@@ -1,8 +1,10 @@
 // @isolation simulated
 /** A subscriber of `connect` or the proxy hears each message once through a failure, or learns of the gap. */
+
 import assert from 'node:assert/strict';
 import { GapError } from '../../../connect/core/lifecycle.ts';
 import { KEEP_MS, MAX_KEPT_BYTES } from '../../../services/pubsub/kept-messages.ts';
+import { SLICE_STEPS } from '../../../services/pubsub/replay.ts';
 import type { Program } from '../../clients/program.ts';
 import type { Machine } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
@@ -198,6 +200,14 @@ const GAPS: Record<string, { subscribes?: string; settings?: string[][]; cause?(
     },
   },
   'a sharded channel is not kept': { subscribes: 'SSUBSCRIBE shard' },
+  'events of fields are not kept': {
+    subscribes: 'SUBSCRIBE __subkeyevent@0__:hset',
+    settings: [['notify-keyspace-events', 'Th']],
+  },
+  'a pattern may hear events of fields': {
+    subscribes: 'PSUBSCRIBE __sub*',
+    settings: [['notify-keyspace-events', 'Sh']],
+  },
   'keyspace events are not kept': { subscribes: 'PSUBSCRIBE *', settings: [['notify-keyspace-events', 'KEA']] },
 };
 
@@ -287,6 +297,55 @@ longTest('a replay and a repeated PUBLISH have only the rights of their user', (
     assert.deepEqual(await user.take(3), ['OK', 'message open 1', 'pong']);
   });
 });
+
+/** Each of these gives a user the right to hear the channel `secret`, which its first rules deny. */
+const GRANTS = [
+  ['on +@all', '&secret'],
+  ['on +@all &open', 'allchannels'],
+  ['on allchannels +dynamo', '+subscribe'],
+  ['off +@all allchannels', 'on'],
+];
+for (const [before, grant] of GRANTS)
+  longTest(`a replay has no message from before the rule ${grant}`, () => {
+    const s = new PubSubScene(3);
+    return s.play(async () => {
+      const [admin, user] = [await s.wire(s.machines[0]), await s.wire(s.machines[0])];
+      await admin.ask(`ACL SETUSER app >secret ${before}`, 'PUBLISH secret early');
+      await s.time.sleep(100);
+      await admin.ask(`ACL SETUSER app ${grant}`, 'PUBLISH secret late');
+      await s.time.sleep(100);
+      await admin.ask('ACL SETUSER app ~more +ping');
+      await user.ask('AUTH app secret', 'SUBSCRIBE secret');
+      user.send('DYNAMO RESUME x-0', 'PING');
+      assert.deepEqual(await user.take(3), ['GAP', 'message secret late', 'pong']);
+    });
+  });
+
+for (const keptBytes of [MAX_KEPT_BYTES.usual, 16_384])
+  longTest(`a replay in slices keeps the order while messages go on arriving (${keptBytes} bytes kept)`, () =>
+    withLimits({ [SLICE_STEPS.name]: 8, [MAX_KEPT_BYTES.name]: keptBytes }, () => {
+      const s = new ClientScene();
+      return s.play(async () => {
+        const listeners = [await s.program(['SUBSCRIBE news']), await s.program(['PSUBSCRIBE n*s'])];
+        const { address } = s.others[0];
+        const [speaker, sent] = [s.client(), [] as string[]];
+        const speak = (others: number) => {
+          const noise = Array.from({ length: others }, (_, i) => ['PUBLISH', `${sent.length}.${i}`, '']);
+          return speaker.pipeline(
+            address,
+            [...noise, ['PUBLISH', 'news', String(sent.push(String(sent.length + 1)))]],
+            5000,
+          );
+        };
+        s.ports.time.pause();
+        s.kill(s.home);
+        while (sent.length < 10) await speak(50);
+        s.ports.time.resume();
+        while (sent.length < 30) await speak(1);
+        for (const listener of listeners) await assertHeard(s, listener, sent);
+      });
+    }),
+  );
 
 longTest('the kept messages count against the memory, stay within their limit, and expire', () =>
   withLimits({ [MAX_KEPT_BYTES.name]: 8192 }, () => {

@@ -30,7 +30,9 @@ test('a lone home takes what its stand-in has, and then runs commands without re
     for (const m of [first, second, last]) s.heal(m, fallback);
     await s.until('its tenure ends', () => !repair.syncState.isInSync(0));
     await s.sleep(1000);
+    // The stand-in now reaches all homes, so it coordinates, and reads them first.
+    const atFallback = s.parts(fallback).reads.stats.reads;
     assert.equal((await s.ask(lone, 'get', ['GET', 'r0'])).reply, 'missed');
-    assert.equal(reads.stats.reads, before + 1);
+    assert.deepEqual([reads.stats.reads, s.parts(fallback).reads.stats.reads], [before, atFallback + 1]);
   });
 });
