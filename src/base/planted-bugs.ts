@@ -126,8 +126,6 @@ export const breaks = {
   replaysTooFew: false,
   /** A node that reaches no peer confirms a message that only it has. */
   confirmsLoneMessage: false,
-  /** A node stops waiting for a member without asking its other peers to pass its messages on. */
-  skipsMemberSilently: false,
   /** An append that must be synced resolves when the operating system has its record. */
   repliesBeforeSync: false,
   /** A single server replies to a write before the operating system has it. */

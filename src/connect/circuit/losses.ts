@@ -9,10 +9,12 @@ import type { Move } from '../core/move.ts';
 import type { Receiver } from '../core/receiver.ts';
 import type { Request } from '../core/request.ts';
 import { Resolution } from '../core/resolution.ts';
+import { step } from '../core/restore.ts';
 import type { CircuitState } from '../core/state.ts';
 import { type Loss, loseTransaction, settle } from '../core/unanswered.ts';
-import { SilenceError, type UpstreamConnection } from '../core/upstream-connection.ts';
+import { SilenceError, type Step, type UpstreamConnection } from '../core/upstream-connection.ts';
 import type { Host } from '../health/host.ts';
+import { encode } from '../wire/values.ts';
 
 interface Parts extends CircuitState {
   readonly receiver: Receiver;
@@ -40,6 +42,8 @@ export class Losses {
    */
   private gap: 'none' | 'open' | 'untold' = 'none';
   private undecided: Undecided | null = null;
+  /** The session of a subscriber's upstream connection that has fallen silent. Its node may not know that it is closed. */
+  private forsaken: string | null = null;
   private readonly circuit: Parts;
 
   constructor(circuit: Parts) {
@@ -86,6 +90,8 @@ export class Losses {
     const sent = queue.rewind();
     if (sent.length > 0 && !upstream.isSettled) circuit.abandonment.noteOutage();
     const resolution = upstream.isSettled || hasEnded || circuit.output.isTorn ? null : Resolution.of(sent, ports);
+    const isForsaken = reason === 'gone' && settings.subscribed > 0 && resolution === null;
+    this.forsaken = isForsaken ? upstream.session.current.token : null;
     if (settings.watch === 'active') settings.watch = 'lost';
     circuit.confirmations.onLoss();
     receiver.onLoss();
@@ -136,7 +142,17 @@ export class Losses {
     const { health } = this.circuit.backend;
     const isOffered = () => health.findings.good.some((host) => host !== upstream.host && host.sessions);
     const steps = this.undecided?.resolution.stepsFor(upstream, isOffered, (verdicts) => this.decide(verdicts));
-    if (upstream.phase !== 'closed') upstream.ask(steps ?? [], then);
+    if (upstream.phase !== 'closed') upstream.ask(steps ?? this.stepsToForsake(upstream), then);
+  }
+
+  /**
+   * Ends the session of a silent upstream connection, because its subscriptions would go on counting. That is needed only
+   * if the cluster still hears its node.
+   */
+  private stepsToForsake({ session, host }: UpstreamConnection): Step[] {
+    const token = this.forsaken;
+    if (token === null || session.current.token === null || host.report?.lost.includes(this.lostHost!.id)) return [];
+    return [step(['DYNAMO', 'RESOLVE', token, '1', '0', encode(['PING']).toString('latin1')], () => true)];
   }
 
   giveUpIfOverdue(): void {

@@ -12,7 +12,6 @@
  * until these peers have done so. A publisher that moves to one of them then can't overtake its own messages.
  */
 
-import { breaks } from '../../base/planted-bugs.ts';
 import type { Link } from '../../cluster/bus/link.ts';
 import { ASK_DELIVERED, DELIVERED, sendMessage } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -194,7 +193,7 @@ export class DeliveryAcks {
   /** Names to the peers the members that may run, but for which no reply waits. */
   private tellSkipped(): void {
     const { ring, peers, routes } = this.deps.cluster;
-    if (this.toldEpoch === routes.epoch || breaks.skipsMemberSilently) return;
+    if (this.toldEpoch === routes.epoch) return;
     this.toldEpoch = routes.epoch;
     const isSkipped = (peer: Peer) => !peer.isGone && (!acknowledges(peer) || !!this.destinations.get(peer)?.isOverdue);
     const skipped = ring.members.filter((id) => id !== peers.self && isSkipped(peers.get(id)));

@@ -16,6 +16,8 @@ import { type Process, Program } from './program.ts';
 /** The prefix of the keys in a group, and that of the ordinary keys. */
 export const [GROUP, ORDINARY] = ['g:', 'o:'];
 const THINK_MS = 120;
+const PLAIN_PAUSE_MS = 200;
+const PLAIN_TIMEOUT_MS = 5000;
 const INCR = "return(redis.call('INCR',KEYS[1]))";
 const INCR_UNNAMED = "return(redis.call('INCR',ARGV[1]))";
 const GET = "return(redis.call('GET',KEYS[1]))";
@@ -60,7 +62,7 @@ export class SessionWorkload {
   private readonly pushes = new Map<string, Resp>();
   private readonly popped: string[] = [];
   /** For each message, its publisher and the reply. A publisher sends its messages in the order of their numbers. */
-  private readonly publishes = new Map<string, { by: Program; reply: Resp }>();
+  private readonly publishes = new Map<string, { by: object; reply: Resp }>();
   readonly listeners: Program[] = [];
   private readonly order = verdict('told replies fit one order');
   private readonly loops: Promise<void>[] = [];
@@ -90,6 +92,20 @@ export class SessionWorkload {
       // Two loops share one connection, so their requests overlap as in a busy program.
       for (let i = 0; i < 2; i++) this.loop(process, (prefix) => this.write(writer, prefix));
       this.loop(process, (prefix) => this.pop(worker, prefix));
+    }
+  }
+
+  /** Lets a plain client publish at each node. It stays there, so it sees what a node confirms while that is cut off. */
+  publishPlainly(cluster: SimCluster): void {
+    for (const { address } of cluster.machines) {
+      const by = cluster.client();
+      this.loop(this.processes[0], async () => {
+        const text = `${ORDINARY}${++this.lastName}`;
+        const outcome = await by.call(address, ['PUBLISH', 'news', text], PLAIN_TIMEOUT_MS);
+        const failure = outcome.kind !== 'ok' && outcome.message.startsWith('NOREPLICAS') ? 'NOREPLICAS' : 'INDOUBT';
+        this.publishes.set(text, { by, reply: outcome.kind === 'ok' ? outcome.reply : failure });
+        await cluster.time.sleep(PLAIN_PAUSE_MS);
+      });
     }
   }
 
@@ -223,7 +239,7 @@ export class SessionWorkload {
     for (const { messages: heard, gaps } of this.listeners) {
       messages.judged += heard.length;
       for (const text of repeatsIn(heard)) messages.problems.push(`${text} was heard twice`);
-      const latest = new Map<Program, number>();
+      const latest = new Map<object, number>();
       for (const text of heard) {
         const { by, reply } = this.publishes.get(text)!;
         if (isError(reply) && !isDoubt(reply)) messages.problems.push(`${text} was heard after its refusal`);

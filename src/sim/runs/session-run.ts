@@ -72,8 +72,8 @@ async function run(plan: SessionPlan, print?: (line: string) => void): Promise<V
   const settings: string[][] = [];
   if (prefixes.includes(GROUP)) settings.push(['linearizable-keys', 'g', GROUP]);
   if (nodes > 1) settings.push(['cluster-coordinators', coordinators]);
-  if (nodes > 1 && prefixes.includes(ORDINARY) && !isCache)
-    settings.push(['write-min-nodes', '2'], ['read-min-nodes', '2']);
+  const isDurable = nodes > 1 && prefixes.includes(ORDINARY) && !isCache;
+  if (isDurable) settings.push(['write-min-nodes', '2'], ['read-min-nodes', '2']);
   const cluster = new SimCluster({
     seed,
     nodes,
@@ -95,6 +95,7 @@ async function run(plan: SessionPlan, print?: (line: string) => void): Promise<V
     await cluster.time.sleep(1000);
     const workload = new SessionWorkload(cluster, seed, prefixes, 3);
     await workload.start();
+    if (isDurable) workload.publishPlainly(cluster);
     await cluster.time.sleep(500);
     if (trouble === 'nemesis') {
       const options = { everyWriteSynced: true, mixed: random.next() < 0.5, siteFaults: null };

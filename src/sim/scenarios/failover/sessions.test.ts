@@ -30,7 +30,7 @@ const BUGS: [Break, SessionFault, string, RegExp, Partial<SessionPlan>?][] = [
   ['ignoresLaterWrite', 'lone-copy', ORDINARY, /two increments|twice/],
   ['decidesAlone', 'isolate', ORDINARY, /each write runs once|twice/, { trouble: 'single', isCache: true }],
   ['replaysTooFew', 'vanish', ORDINARY, /the message \S+ is lost/, { trouble: 'single' }],
-  ['confirmsLoneMessage', 'links', ORDINARY, /the message \S+ is (lost|out of order)/, { trouble: 'single', nodes: 5 }],
+  ['confirmsLoneMessage', 'links', ORDINARY, /the message \S+ is lost/, { trouble: 'single', nodes: 5, episodes: 1 }],
 ];
 
 for (const [bug, only, prefix, complaint, more] of tiers([], BUGS.slice(0, 2), BUGS.slice(2)))

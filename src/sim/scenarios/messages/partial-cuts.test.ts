@@ -113,6 +113,18 @@ for (const fault of ['pause', 'powerCut', 'isolate'] as const)
     });
   });
 
+longTest('a subscriber that has left a node which only its process has lost counts once', () => {
+  const s = new ClientScene(3, DURABLE);
+  return s.play(async () => {
+    await s.program(['SUBSCRIBE requests']);
+    const { home } = s;
+    s.network.partition([home.host], [s.ports.host]);
+    await s.time.sleep(10_000);
+    assert.notEqual(s.home, home);
+    assert.deepEqual(await plainly(s, home, 'PUBSUB NUMSUB requests'), [['requests', 1]]);
+  });
+});
+
 longTest('users with the fewest rights keep their connections, their replies and their messages', () => {
   const s = new ClientScene(3, [
     ...DURABLE,
