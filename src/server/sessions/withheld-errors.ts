@@ -63,12 +63,14 @@ export class WithheldErrors {
   }
 
   private withholds(placeholder: ReplyPlaceholder, error: Buffer): boolean {
-    const { session, isCovered, isPart, wasWithheld } = placeholder.stamp!;
+    const { session, sequence, isCovered, isPart, wasWithheld } = placeholder.stamp!;
     if (session === null || error.length > MAX_ERROR_BYTES) return false;
     const text = forClients(error.latin1Slice());
     if (!DOUBTS.has(text) && !REFUSALS.has(text)) return false;
     session.hasUnseenFailure ||= !isOpen(session);
-    if (!isCovered || isPart || wasWithheld || !isOpen(session) || this.validation.isIsolated) return false;
+    // A command that writes nothing, such as `WATCH`, can be sent again without a record.
+    const mayBeInDoubt = !isCovered && session.lastUncovered >= sequence;
+    if (mayBeInDoubt || isPart || wasWithheld || !isOpen(session) || this.validation.isIsolated) return false;
     // A read that has failed only because this node has lost its ballot succeeds when it is sent again.
     const isLostRead = placeholder.replaces === 'read' && text.includes(errors.NO_GROUP_COORDINATOR.message);
     // So does a command whose coordinator has just returned, and still takes the other replicas for dead.
