@@ -80,3 +80,6 @@ function matchOne(pattern: string, p: number, end: number, char: number, noCase:
   }
   return found !== inverted ? p : -1;
 }
+
+/** Returns the beginning of a pattern up to its first special character. Every text that matches begins with it. */
+export const literalPrefixOf = (pattern: string) => /^[^*?[\\]*/.exec(pattern)![0];

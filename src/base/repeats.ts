@@ -171,6 +171,11 @@ export class Repeats {
     return hasCopy;
   }
 
+  /** Returns true if an original of this session has passed. */
+  knows(session: string): boolean {
+    return this.originals.trails.get(session) !== undefined;
+  }
+
   /** @param now a monotonic time in ms */
   sweep(now: number): void {
     this.originals.trails.sweep(now);

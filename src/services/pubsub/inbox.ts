@@ -1,8 +1,10 @@
 /** Takes the messages that arrive for this node's subscribers, from any source, and delivers each in its turn. */
+
 import type { ByteReader } from '../../base/bytes.ts';
-import type { Repeats } from '../../base/repeats.ts';
+import type { MessageName, Repeats } from '../../base/repeats.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Kind } from '../../connection/subscriptions.ts';
+import { DELIVERY_MS } from './delivery-acks.ts';
 import { readName } from './message-names.ts';
 import { MessageOrder, publisherName, THIS_NODE } from './message-order.ts';
 import type { Resumption } from './resumption.ts';
@@ -15,6 +17,9 @@ import { type Arrival, NO_CONNECTION, type Subscribers } from './subscribers.ts'
 export const BEGIN = 3;
 export const END = 4;
 export type Boundary = typeof BEGIN | typeof END;
+
+/** A message that has waited here for this many ms may have been confirmed without this node. */
+const MAY_BE_CONFIRMED_MS = DELIVERY_MS / 2;
 
 interface Deps {
   readonly nodeId: string;
@@ -36,6 +41,19 @@ export class Inbox {
   /** True if a message that arrives now may have any effect. */
   get isWanted(): boolean {
     return this.deps.subscribers.clientCount > 0 || this.order.isHolding;
+  }
+
+  /**
+   * Notes the name of a message that is about to arrive. Returns true if this node has had that message before.
+   *
+   * A copy, and the first message of a session, may come from a publisher that has moved. Its earlier messages may still
+   * wait here under its former connection, and the order of a publisher counts more than that of the writes.
+   */
+  isRepeat(name: MessageName, origin: string, number: number): boolean {
+    const { repeats, commandTime } = this.deps;
+    if (this.order.isHolding && (name.isCopy || !repeats.knows(name.session)))
+      this.order.giveUp(name.isCopy ? Number.POSITIVE_INFINITY : commandTime() - MAY_BE_CONFIRMED_MS);
+    return repeats.isRepeat(name, origin, number);
   }
 
   /**
@@ -71,7 +89,7 @@ export class Inbox {
     const connection = r.varint();
     const number = r.varint();
     // Only a message from another site has a name here.
-    if (!r.done && this.deps.repeats.isRepeat(readName(r)!, peer.id, number)) return;
+    if (!r.done && this.isRepeat(readName(r)!, peer.id, number)) return;
     this.receive(kind, { origin: peer.id, number, connection, channel, message, name: undefined });
   }
 }

@@ -118,6 +118,17 @@ export class MessageOrder {
     this.expiredBefore = Number.NEGATIVE_INFINITY;
   }
 
+  /** Delivers all messages of the connections that have waited since before this time. */
+  giveUp(before: number): void {
+    for (const [name, connection] of this.waiting) {
+      const [marker] = this.held.get(connection)!;
+      if ('at' in marker && marker.at < before) this.due.add(name);
+    }
+    this.expiredBefore = Number.POSITIVE_INFINITY;
+    this.advance();
+    this.expiredBefore = Number.NEGATIVE_INFINITY;
+  }
+
   private advance(): void {
     if (this.isAdvancing) return;
     this.isAdvancing = true;

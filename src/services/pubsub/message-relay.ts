@@ -13,7 +13,7 @@
 
 import { ByteReader, ByteWriter, putU53 } from '../../base/bytes.ts';
 import type { Output } from '../../base/codec.ts';
-import type { MessageName, Repeats } from '../../base/repeats.ts';
+import type { MessageName } from '../../base/repeats.ts';
 import type { Link } from '../../cluster/bus/link.ts';
 import {
   ASK_MESSAGES,
@@ -44,7 +44,7 @@ export interface RelayDeps {
   /** All numbers of this process are above this one. */
   readonly firstNumber: number;
   readonly kept: KeptMessages;
-  readonly repeats: Repeats;
+  isRepeat(name: MessageName, origin: string, number: number): boolean;
   monotonic(): number;
   /** Schedules the server's end-of-tick work, which calls `seal`. */
   wake(): void;
@@ -223,7 +223,7 @@ export class MessageRelay {
     let repeats: Set<number> | null = null;
     while ((isNamed || isHeard) && batch.next()) {
       const { name } = batch;
-      if (name !== null && deps.repeats.isRepeat(name, origin, batch.number)) (repeats ??= new Set()).add(batch.number);
+      if (name !== null && deps.isRepeat(name, origin, batch.number)) (repeats ??= new Set()).add(batch.number);
       else if (isHeard) deps.deliver(batch.message(origin), lateAt);
     }
     deps.kept.add({ origin, previous, last, at, repeats }, buf, start, end);

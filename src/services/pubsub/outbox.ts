@@ -9,7 +9,7 @@
  * (`server/forwarding/sender.ts`), so they arrive in order. A message's *id* is that node, and its number there.
  */
 import { ByteWriter } from '../../base/bytes.ts';
-import type { MessageName, Repeats } from '../../base/repeats.ts';
+import type { MessageName } from '../../base/repeats.ts';
 import { PUBLISHED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -56,7 +56,6 @@ interface Deps {
   readonly nodeId: string;
   readonly inbox: Inbox;
   readonly relay: MessageRelay;
-  readonly repeats: Repeats;
   readonly resumption: Resumption;
   readonly audience: Audience;
   readonly remote: RemoteSubscribers;
@@ -103,7 +102,7 @@ export class Outbox {
       source.name ??
       (session && { session: session.name, sequence: stamp!.sequence, index: stamp!.published++, isCopy: false });
     const number = this.nextNumber();
-    const isRepeat = name !== null && this.deps.repeats.isRepeat(name, nodeId, number);
+    const isRepeat = name !== null && this.deps.inbox.isRepeat(name, nodeId, number);
     const hasPeers = cluster !== null && !cluster.ring.isSole(cluster.self);
     if (hasPeers || this.deps.resumption.isUsed) relay.append(number, connection, channel, message, name, isRepeat);
     else relay.pass(number);

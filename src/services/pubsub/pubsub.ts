@@ -75,7 +75,8 @@ export class Channels {
     const repeats = (this.repeats = newRepeats(memory.budget));
     const remote = (this.remote = new RemoteSubscribers((kind, name) => subscribers.byName[kind].has(name), memory));
     const relay: MessageRelay = (this.relay = new MessageRelay({
-      ...{ cluster, kept, repeats, monotonic, wake, self: nodeId },
+      ...{ cluster, kept, monotonic, wake, self: nodeId },
+      isRepeat: (name, origin, number) => inbox.isRepeat(name, origin, number),
       firstNumber: Math.floor(deps.startedMs) * NUMBERS_PER_MS,
       hasSubscribers: () => subscribers.clientCount > 0,
       hasRemoteSubscribers: () => remote.byPeer.values().some((counts) => counts.some(({ size }) => size > 0)),
@@ -107,7 +108,7 @@ export class Channels {
       cluster && new DeliveryAcks({ cluster, order, relay, monotonic, hold, wake }));
     const secondCopies = (this.secondCopies = cluster && new SecondCopies({ cluster, relay, monotonic, hold, abort }));
     const outbox = (this.outbox = new Outbox({
-      ...{ cluster, nodeId, inbox, relay, repeats, resumption },
+      ...{ cluster, nodeId, inbox, relay, resumption },
       ...{ audience, remote, sitePeers, deliveryAcks, secondCopies },
     }));
     const programWrites = new ProgramWrites({ audience, outbox }, deps);

@@ -2,6 +2,7 @@
  * Lists the channels on which the server itself publishes. Their messages go only to the nodes with subscribers, and no
  * node keeps them. So a subscriber that may hear one of them learns of a gap whenever it loses its node.
  */
+import { literalPrefixOf } from '../../base/glob.ts';
 import { CHANNEL, PATTERN, SHARD, type Subscriptions } from '../../connection/subscriptions.ts';
 
 /** The beginnings of the channels of keyspace events, by their letters in `notify-keyspace-events`. */
@@ -20,7 +21,7 @@ const PREFIXES: readonly string[] = Object.values(EVENT_CHANNELS);
 const isOfEvents = (channel: string) => PREFIXES.some((prefix) => channel.startsWith(prefix));
 
 function mayMatchEvents(pattern: string): boolean {
-  const literal = /^[^*?[\\]*/.exec(pattern)![0];
+  const literal = literalPrefixOf(pattern);
   return isOfEvents(literal) || (literal !== pattern && PREFIXES.some((prefix) => prefix.startsWith(literal)));
 }
 

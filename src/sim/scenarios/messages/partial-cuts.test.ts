@@ -1,10 +1,12 @@
 // @isolation simulated
 /** What publishers and writers get when only some links of one node fail, or when a script does nothing but publish. */
+
 import assert from 'node:assert/strict';
 import { SECOND_COPY_MS } from '../../../services/pubsub/second-copies.ts';
 import type { Machine } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
 import { ClientScene } from '../../scenes/client-scene.ts';
+import { PubSubScene } from '../../scenes/pubsub-scene.ts';
 
 const DURABLE = [
   ['write-min-nodes', '2'],
@@ -100,6 +102,28 @@ for (const second of [1, 2, 3])
         );
     });
   });
+
+for (const isConfirmed of [true, false])
+  longTest(
+    `a publisher that moves does not overtake a message that waits for its turn (confirmed: ${isConfirmed})`,
+    () => {
+      const s = new PubSubScene(3, { settings: [['cluster-coordinators', 'one']] });
+      return s.play(async () => {
+        const [lead, first, next] = s.homes('n');
+        const [listener, before, after] = [await s.wire(next), await s.wire(first), await s.wire(next)];
+        await listener.ask('SUBSCRIBE news');
+        const token = await before.ask('DYNAMO SESSION');
+        await after.ask('DYNAMO SESSION');
+        // The listener's node misses the announcement of the script.
+        s.network.clog(lead.host, next.host);
+        const reply = before.ask("EVAL redis.call('INCR',KEYS[1]);return(redis.call('PUBLISH','news',1)) 1 n");
+        if (isConfirmed) await reply;
+        else await s.time.sleep(20).then(() => after.send(`DYNAMO REPUBLISH ${token} 1 0 news 1`));
+        after.send('PUBLISH news 2');
+        assert.deepEqual(await listener.take(2), ['message news 1', 'message news 2']);
+      });
+    },
+  );
 
 for (const fault of ['pause', 'powerCut', 'isolate'] as const)
   longTest(`subscribers that have moved after a ${fault} count once`, () => {
