@@ -62,11 +62,7 @@ export class Publisher {
   publish(kind: Kind, channel: string, message: string, isPart: boolean, name?: MessageName): void {
     const { command, listeners } = this;
     if (kind === CHANNEL) command.server.channels.secondCopies?.mustBePossible();
-    if (!this.hasPublished) this.sources.length = 0;
-    if (!this.hasPublished && listeners.size > 0) listeners.clear();
-    if (!this.hasPublished && this.published.length > 0) this.published = [];
-    if (!this.hasPublished) this.endMarker = null;
-    this.hasPublished = true;
+    if (!this.hasPublished) this.begin();
     const { client } = command;
     const isRepeatable = isInternal(client) && (client.request !== null || client.originPeer !== null);
     if (isRepeatable || client.stamp?.isCovered) this.published.push({ kind, channel, message });
@@ -78,6 +74,14 @@ export class Publisher {
     command.effect(this.sending(kind, channel, message, name));
   }
 
+  private begin(): void {
+    this.hasPublished = true;
+    this.setReply(null);
+    if (this.listeners.size > 0) this.listeners.clear();
+    if (this.published.length > 0) this.published = [];
+    this.endMarker = null;
+  }
+
   /** Lets the reply of the command that has just published become an error, if a second node must have its messages. */
   encloseReply(start: number, isPlain: boolean): void {
     const { client, output } = this.command;
@@ -86,8 +90,8 @@ export class Publisher {
 
   /** Names the placeholder that has the reply of the command that has just published. */
   setReply(reply: ReplyPlaceholder | null): void {
-    for (const source of this.sources) source.reply = reply;
-    this.sources.length = 0;
+    // popping is several times faster than setting the length
+    while (this.sources.length > 0) this.sources.pop()!.reply = reply;
   }
 
   /**

@@ -53,6 +53,8 @@ export class SecondCopies {
   private readonly lines = [this.short, this.long];
   /** The value of `isRequired` in this tick, or null if nobody has asked yet. */
   private requiresInTick: boolean | null = null;
+  /** True if a peer that may answer has been seen in this tick. */
+  private hasPeerInTick = false;
   private readonly deps: Deps;
 
   constructor(deps: Deps) {
@@ -71,7 +73,8 @@ export class SecondCopies {
   }
 
   private hasPeer(): boolean {
-    for (const peer of this.deps.relay.peers()) if (peer.mayAnswer) return true;
+    if (this.hasPeerInTick) return true;
+    for (const peer of this.deps.relay.peers()) if (peer.mayAnswer) return (this.hasPeerInTick = true);
     return false;
   }
 
@@ -109,6 +112,7 @@ export class SecondCopies {
 
   onTickOver(): void {
     this.short.ofTick = this.long.ofTick = this.requiresInTick = null;
+    this.hasPeerInTick = false;
   }
 
   onCopied(number: number): void {
