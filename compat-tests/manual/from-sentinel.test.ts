@@ -3,10 +3,11 @@
  * A reader follows docs/FROM-SENTINEL.md on machines of their own, and takes the way back. These machines reach no
  * registry, so they have the package already, and `installing.test.ts` runs the page's commands of npm.
  */
+
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
+import { shellWord } from '../../src/base/logged-text.ts';
 import { VERSION } from '../../src/base/version.ts';
-import { shellWord } from '../../src/cli/init/logins.ts';
 import { releaseTest } from '../../src/sim/effort.ts';
 import { interpreter, needing, pythonWith } from '../clients/programs/interpreters.ts';
 import { isolate, scratchDirectory } from '../deploy/isolation.ts';

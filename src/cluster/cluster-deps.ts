@@ -16,6 +16,8 @@ import type { RouteOptions } from './replication/routes.ts';
 export interface ClusterOptions extends MembershipOptions, RouteOptions, Secrets {
   /** Returns whether one node coordinates all keys, or each node its own share. */
   wantsLead: () => boolean;
+  /** Returns the value of `colocate-auto`. */
+  colocatesUnasked: () => boolean;
   /** Returns the delay between a key's expiry time and its removal while there are other members, in ms. */
   expireSettle: () => number;
   /** Returns true if the operator has chosen `expire-settle`. */

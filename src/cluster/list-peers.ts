@@ -40,6 +40,7 @@ interface ClusterView {
   readonly otherSites: OtherSites;
   readonly repair: AntiEntropy;
   readonly readiness: Readiness;
+  readonly hasOlderMember: boolean;
   flushWrites(): void;
 }
 
@@ -96,6 +97,15 @@ export class ListPeers implements Members {
 
   isUp(id: string): boolean {
     return this.cluster.peers.isHealthy(id);
+  }
+
+  get canSpareOne(): boolean {
+    const { ring } = this.cluster;
+    return Math.min(ring.n, ring.members.length) >= 3;
+  }
+
+  get hasOlderMember(): boolean {
+    return this.cluster.hasOlderMember;
   }
 
   absence(): string | null {

@@ -17,7 +17,7 @@ export const CLUSTER_DIRECTIVES: readonly string[] = [
   ...['write-min-nodes', 'read-min-nodes', 'durable-writes', 'min-replicas-to-write', 'min-replicas-max-lag'],
   ...['notify-keyspace-events', 'cluster-coordinators', 'maxmemory-policy', 'lfu-log-factor', 'lfu-decay-time'],
   ...['tombstone-grace', 'expire-settle', 'expire-wait', 'max-siblings', 'acl-pubsub-default'],
-  ...['stream-idmp-duration', 'stream-idmp-maxsize', 'locale-collate', 'shortest-doubles'],
+  ...['stream-idmp-duration', 'stream-idmp-maxsize', 'locale-collate', 'shortest-doubles', 'colocate-auto'],
   ...DIRECTIVES.map(({ name }) => name).filter((name) => ENCODINGS.test(name)),
 ];
 

@@ -4,6 +4,7 @@
  */
 
 import { parseInt64 } from '../base/integer.ts';
+import { Colocation } from '../ring/colocation.ts';
 import { joinGroups, KeyGroups } from '../ring/key-groups.ts';
 import { collatorOf } from './collation.ts';
 /** How a value may be written: returns the canonical text, or throws the text of the refusal as a string. */
@@ -285,7 +286,17 @@ export function appendGroups(was: string, now: string, repeated: boolean): strin
 /** Parses one `linearizable-keys` line. Conflicts between groups are checked once all lines have been read. */
 export const keyGroups: Form = (text) => {
   try {
-    return new KeyGroups(text).text;
+    const { colocation, groupsText } = new KeyGroups(text);
+    if (colocation.isEmpty) return groupsText;
+  } catch (error) {
+    throw (error as Error).message;
+  }
+  throw 'the name of a group must not begin with @';
+};
+
+export const colocatedPrefixes: Form = (text) => {
+  try {
+    return new Colocation(text === '' ? [] : text.split(' ')).prefixes.join(' ');
   } catch (error) {
     throw (error as Error).message;
   }

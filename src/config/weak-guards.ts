@@ -10,6 +10,8 @@ export interface GuardFacts {
   /** Number of replicas of each key, and number of distinct machines among the members. */
   copies: number;
   hosts: number;
+  /** True if the cluster has more members than a key has replicas. */
+  isTooLargeForLead?: boolean;
   /** Anybody may log in as the default user. */
   isDefaultOpen: boolean;
   /** The names of the other sites. */
@@ -23,7 +25,7 @@ export function weakGuards(config: Config, facts: GuardFacts): string[] {
 
 const when = (is: boolean, sentence: string) => (is ? [sentence] : []);
 
-function ofCopies(config: Config, { copies, hosts }: GuardFacts): string[] {
+function ofCopies(config: Config, { copies, hosts, isTooLargeForLead = false }: GuardFacts): string[] {
   // A server has these minimums so that they apply as soon as it gets a second member.
   const isOnlyMember = copies === 1 && config.num('cluster-n') > 1;
   const minimums = isOnlyMember ? [] : ['write-min-nodes', 'read-min-nodes'];
@@ -40,6 +42,10 @@ function ofCopies(config: Config, { copies, hosts }: GuardFacts): string[] {
     ...when(
       hosts < copies,
       'several replicas of a key are on one machine, since too few members differ in cluster-host',
+    ),
+    ...when(
+      isTooLargeForLead && config.get('cluster-coordinators') === 'one',
+      'cluster-coordinators one has no effect, because a lead needs every member to hold every key',
     ),
     ...when(
       wantsDisk && config.get('engine') === 'memory',

@@ -7,10 +7,13 @@
  *
  * While the list changes, a slot may be *reserved* for a group that is about to be added or has just been removed. No
  * key has such a slot (`key-move.ts`).
+ *
+ * The list also has the colocated set (`colocation.ts`), which gives its slot to keys that belong to no group.
  */
 import { putText } from '../base/bytes.ts';
 import { GrammeError } from '../base/errors.ts';
 import { hash52 } from '../base/hash.ts';
+import { COMMON_SLOT, Colocation } from './colocation.ts';
 import { SLOTS, slotOf, slotOfBytes } from './slots.ts';
 
 export const MAX_GROUPS = 64;
@@ -31,15 +34,21 @@ export interface KeyGroup {
 /** `slotOf` copies keys of up to this many bytes here, which is faster than making a buffer for each. */
 const SHORT_KEY = Buffer.alloc(256);
 
+const hashOfList = (text: string) => (text === '' ? 0 : hash52(Buffer.from(text).latin1Slice()));
 const problem = (why: string) => new GrammeError('CONFIG', `linearizable-keys: ${why}`);
 
 export class KeyGroups {
   /** The groups, sorted by name. */
   readonly list: readonly KeyGroup[];
+  /** True if there is no group. */
   readonly isEmpty: boolean;
-  /** The canonical text of the groups and its hash, which do not depend on their order; '' and 0 without groups. */
+  readonly colocation: Colocation;
+  /** The canonical text of the list and its hash, which do not depend on the order; '' and 0 for an empty list. */
   readonly text: string;
   readonly hash: number;
+  /** The same for the groups alone, without the colocated set. */
+  readonly groupsText: string;
+  readonly groupsHash: number;
   /** The sorted names of the groups whose slots are reserved. They are in neither `list` nor `text`. */
   readonly reserved: readonly string[];
   /** True if every key has the slot that Redis gives it. */
@@ -54,16 +63,19 @@ export class KeyGroups {
    * @param text each group's name and prefixes, with `;` between groups
    */
   constructor(text: string, reserved: readonly string[] = []) {
-    const prefixesByName = parse(text);
+    const lines = text === '' ? [] : splitGroups(text);
+    this.colocation = Colocation.ofLines(lines.filter(Colocation.hasLine));
+    const prefixesByName = parse(joinGroups(lines.filter((line) => !Colocation.hasLine(line))));
     const names = [...prefixesByName.keys()].sort();
     const wordsOf = (name: string) => [...prefixesByName.get(name)!].sort();
     const bytesOf = (word: string) => (word === ALL_KEYS ? '' : Buffer.from(word).latin1Slice());
     this.list = names.map((name) => ({ name, prefixes: wordsOf(name).map(bytesOf), slot: slotOf(name) }));
     this.isEmpty = names.length === 0;
-    this.text = names.map((name) => [name, ...wordsOf(name)].join(' ')).join(` ${BETWEEN} `);
-    this.hash = this.isEmpty ? 0 : hash52(Buffer.from(this.text).latin1Slice());
+    this.groupsText = joinGroups(names.map((name) => [name, ...wordsOf(name)].join(' ')));
+    this.text = joinGroups([this.groupsText, ...this.colocation.lines]);
+    [this.hash, this.groupsHash] = [this.text, this.groupsText].map(hashOfList);
     this.reserved = reserved.toSorted();
-    this.isPlain = this.isEmpty && reserved.length === 0;
+    this.isPlain = this.text === '' && reserved.length === 0;
     this.bySlot = new Uint8Array(this.isPlain ? 0 : SLOTS);
     for (const name of reserved) {
       for (const group of this.list) expectApart(group, { name, prefixes: [], slot: slotOf(name) });
@@ -101,9 +113,14 @@ export class KeyGroups {
   with(name: string, prefixes: readonly string[]): KeyGroups {
     if ([name, ...prefixes].some((word) => word === '' || word === BETWEEN || word.includes(' ')))
       throw problem(`a name or prefix must not be empty, be '${BETWEEN}', or have a space in it`);
-    const text = joinGroups([this.text, [name, ...prefixes].join(' ')]);
-    if (Buffer.byteLength(text) > MAX_LIST_BYTES) throw problem(`the list would exceed ${MAX_LIST_BYTES} bytes`);
-    return new KeyGroups(text);
+    const line = [name, ...prefixes].join(' ');
+    parse(line);
+    return withinLimit(new KeyGroups(joinGroups([this.text, line])));
+  }
+
+  /** Returns the same groups with another colocated set. */
+  withColocation({ lines }: Colocation): KeyGroups {
+    return new KeyGroups(joinGroups([this.groupsText, ...lines]));
   }
 
   /**
@@ -111,12 +128,13 @@ export class KeyGroups {
    * Throws CONFIG if the list lacks the group or a prefix.
    */
   without(name: string, prefixes: readonly string[]): KeyGroups {
-    const groups = parse(this.text);
+    const groups = parse(this.groupsText);
     const own = groups.get(name);
     if (own === undefined) throw problem('no group has that name');
     for (const prefix of new Set(prefixes)) if (!own.delete(prefix)) throw problem(`${name} has no prefix ${prefix}`);
     if (prefixes.length === 0 || own.size === 0) groups.delete(name);
-    return new KeyGroups(joinGroups([...groups].map(([group, words]) => [group, ...words].join(' '))));
+    const lines = [...groups].map(([group, words]) => [group, ...words].join(' '));
+    return new KeyGroups(joinGroups([...lines, ...this.colocation.lines]));
   }
 
   /** Returns the slot of a key that is given as a latin1 string. */
@@ -127,11 +145,11 @@ export class KeyGroups {
   }
 
   /** Returns the slot of the key at buf[start, end). */
-  slotOfBytes(buf: Uint8Array, start: number, end: number): number {
+  slotOfBytes(buf: Buffer, start: number, end: number): number {
     return this.isPlain ? slotOfBytes(buf, start, end) : this.slotAmongGroups(buf, start, end);
   }
 
-  private slotAmongGroups(buf: Uint8Array, start: number, end: number): number {
+  private slotAmongGroups(buf: Buffer, start: number, end: number): number {
     const byName = this.slotOfPrefix(buf, start, end);
     if (byName >= 0) return byName;
     let open = start;
@@ -140,8 +158,18 @@ export class KeyGroups {
     while (close < end && buf[close] !== CLOSE) close++;
     const byTag = close < end ? this.slotOfPrefix(buf, open + 1, close) : -1;
     if (byTag >= 0) return byTag;
-    const slot = slotOfBytes(buf, start, end);
-    return this.bySlot[slot] === 0 ? slot : slot ^ 1;
+    const { colocation } = this;
+    const isColocated = !colocation.isEmpty && colocation.has(buf, start, end);
+    return this.besideGroups(isColocated ? COMMON_SLOT : slotOfBytes(buf, start, end));
+  }
+
+  private besideGroups(slot: number): number {
+    return this.isPlain || this.bySlot[slot] === 0 ? slot : slot ^ 1;
+  }
+
+  /** The slot of the colocated set. */
+  get commonSlot(): number {
+    return this.besideGroups(COMMON_SLOT);
   }
 
   /** Returns the slot of the group that has a prefix of buf[start, end), or -1 if no group has. */
@@ -160,6 +188,12 @@ export class KeyGroups {
 const [OPEN, CLOSE] = [0x7b, 0x7d];
 
 export const NO_GROUPS = new KeyGroups('');
+
+/** Returns the list. Throws CONFIG if it is too long for a command to install. */
+export function withinLimit(list: KeyGroups): KeyGroups {
+  if (Buffer.byteLength(list.text) > MAX_LIST_BYTES) throw problem(`the list would exceed ${MAX_LIST_BYTES} bytes`);
+  return list;
+}
 
 /** Joins the values of several `linearizable-keys` lines into one text. */
 export function joinGroups(lines: readonly string[]): string {

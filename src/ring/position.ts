@@ -10,6 +10,9 @@ const HASH_SPAN = 2 ** 39;
 /** The number of positions on the ring, which is 2^53. Positions are counted from 0. */
 export const POSITIONS = SLOTS * HASH_SPAN;
 
+/** The positions from the first number up to the second, which is excluded. */
+export type PositionRange = readonly [from: number, end: number];
+
 export function positionOf(slot: number, key: string): number {
   return slot * HASH_SPAN + (hash52(key) % HASH_SPAN);
 }

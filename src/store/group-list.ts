@@ -4,12 +4,16 @@
  *
  * The directive founds the list. Later it counts as a *request* only if it differs from the directive at the previous
  * start, and from every list that an online change (`cluster/consensus/list-changes`) has replaced. So an outdated
- * configuration file undoes nothing.
+ * configuration file undoes nothing. The directive `colocated-keys` counts here only at a node's first start, because
+ * the set is changed while the cluster serves (`server/follow-group-list`).
  */
+
 import { breaks } from '../base/planted-bugs.ts';
 import type { Engine } from '../ports/engine.ts';
+import { MAX_COLOCATED_PREFIXES } from '../ring/colocation.ts';
 import { KeyGroups, NO_GROUPS } from '../ring/key-groups.ts';
-import { parseMeta } from './identity.ts';
+import { unfinishedGoal } from '../ring/key-move.ts';
+import { hasIdentity, parseMeta } from './identity.ts';
 
 const META = 'group-list';
 /** The most former lists that are remembered. */
@@ -36,6 +40,16 @@ export interface AgreedList {
   readonly outcome: Outcome | null;
   /** The hashes of the lists that online changes have replaced, the latest first. */
   readonly former?: readonly number[];
+  /** The prefixes that an operator has taken out of the colocated set, the latest first. They do not return unasked. */
+  readonly spread?: readonly string[] | undefined;
+}
+
+export interface Vote {
+  readonly goal: string;
+  readonly to: string;
+  readonly members: readonly string[];
+  /** The member that this node has stopped waiting for (`cluster/consensus/list-votes`). */
+  readonly without?: string | undefined;
 }
 
 export interface GroupList extends AgreedList {
@@ -45,9 +59,16 @@ export interface GroupList extends AgreedList {
   readonly configured: string;
   readonly former: readonly number[];
   /** The move for which this node has voted, and whose end it has not stored yet. Otherwise null. */
-  readonly vote: { readonly goal: string; readonly to: string; readonly members: readonly string[] } | null;
+  readonly vote: Vote | null;
   /** A list other than `list` by which the rows may be placed, because of a request or a missed change. */
   readonly other: string | null;
+}
+
+/** Returns `AgreedList.spread` for the time after the change to `goal`. */
+export function spreadAfter(goal: string, before: readonly string[]): readonly string[] {
+  const { direction, prefixes = [] } = new KeyGroups(goal).colocation.passage ?? {};
+  const others = before.filter((prefix) => !prefixes.includes(prefix));
+  return direction === 'leaving' ? [...prefixes, ...others].slice(0, MAX_COLOCATED_PREFIXES) : others;
 }
 
 export function saveGroupList(engine: Engine, list: GroupList): Promise<void> {
@@ -82,17 +103,20 @@ export async function openGroupList(
   const before = isValid ? found : foundedWith(placed);
   if (configured === undefined || before.vote !== null) return { stored: before, wanted: placed };
   const agreed = KeyGroups.ofStored(before.list);
-  const isOutdated = configured.text === before.configured || before.former.includes(configured.hash);
-  const isRequest = configured.text !== agreed.text && (!isOutdated || breaks.obeysOldFile);
-  const wanted = isRequest ? configured : agreed;
+  const isOutdated = configured.groupsText === before.configured || before.former.includes(configured.groupsHash);
+  const isRequest = configured.groupsText !== agreed.groupsText && (!isOutdated || breaks.obeysOldFile);
+  // Until the first online change, the rows have the set with which the node has first started.
+  const { colocation } = before.version > 0 ? agreed : (await hasIdentity(engine)) ? placed : configured;
+  const groups = isRequest ? configured : agreed;
+  const wanted = groups.colocation.equals(colocation) ? groups : groups.withColocation(colocation);
   const other = [wanted.stored, placed.stored].find((list) => list !== before.list) ?? null;
-  const stored = { ...before, other, configured: isRequest ? before.configured : configured.text };
+  const stored = { ...before, other, configured: isRequest ? before.configured : configured.groupsText };
   const isChanged = JSON.stringify(stored) !== JSON.stringify(isValid || found === null ? before : found);
   if (isChanged) await saveGroupList(engine, stored);
   return { stored, wanted };
 }
 
-function foundedWith({ stored, text }: KeyGroups): GroupList {
-  const agreed = { version: 0, list: stored, goal: null, outcome: null };
-  return { ...agreed, clusterId: '', configured: text, former: [], vote: null, other: null };
+function foundedWith(list: KeyGroups): GroupList {
+  const agreed = { version: 0, list: list.stored, goal: unfinishedGoal(list), outcome: null };
+  return { ...agreed, clusterId: '', configured: list.groupsText, former: [], vote: null, other: null };
 }

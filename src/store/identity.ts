@@ -89,6 +89,9 @@ export async function noteNewGroups(engine: Engine): Promise<void> {
   if (bytes !== null) await saveIdentity(engine, { ...parseMeta<Identity>('identity', bytes), hasNewGroups: true });
 }
 
+/** Returns false at a node's first start. */
+export const hasIdentity = async (engine: Engine) => (await engine.getMeta('identity')) !== null;
+
 const isJustRestored = async (engine: Engine) => ((await engine.getMeta('restored'))?.length ?? 0) > 0;
 
 /**

@@ -22,7 +22,7 @@ import { sleep, type Timers } from '../ports/clock.ts';
 import { changeRows, type Engine, isDiskFull, type RowName } from '../ports/engine.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import { KeyMove } from '../ring/key-move.ts';
-import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
+import { positionOf, slotOfPosition } from '../ring/position.ts';
 import type { Checkpointer } from './disk/checkpointer.ts';
 import type { KeyCache } from './disk/key-cache.ts';
 import { readPage } from './disk/pages.ts';
@@ -71,9 +71,9 @@ export async function placeReplacedRows(engine: Engine): Promise<void> {
   await changeRows(engine, async () => ({ [META]: Buffer.from(list) }));
 }
 
-/** Yields the names of the rows in the slots that keys may leave. `isLast` marks the last page of a range of slots. */
+/** Yields the names of the rows at the positions that keys may leave. `isLast` marks the last page of a range. */
 export async function* pagesOfNames({ engine, keys }: StoreView, move: KeyMove) {
-  const ranges = move.sourceSlots?.map((slot) => [slot, slot + 1].map(firstPositionOfSlot)) ?? [[0, POSITIONS]];
+  const ranges = move.sources;
   for (const db of (await engine.isEmpty()) ? [] : keys.databases)
     for (const [from, end] of ranges)
       for (let at = from; at < end;) {
@@ -183,8 +183,7 @@ export class Regrouper {
     const floors = keys.databases.map((db) => db.floor);
     // This empties the journal, and deletes the rows of a flushed database, which are in no count.
     if (!isAtStart) await checkpointer.drain();
-    const slots = move.sourceSlots;
-    await this.unloadAll(move, slots && new Set(slots.map((slot) => keys.partitionOf(slot))));
+    await this.unloadAll(move);
     await this.moveAllRows(move, floors);
     await this.inTransaction(async () => ({ [META]: Buffer.from(to.stored) }));
     await engine.syncRows();
@@ -207,13 +206,15 @@ export class Regrouper {
     if (this.isStopped) throw new Error('the server is shutting down');
   }
 
-  /** @param partitions those that may have moving keys; null for all */
-  private async unloadAll(move: KeyMove, partitions: ReadonlySet<number> | null): Promise<void> {
+  private async unloadAll(move: KeyMove): Promise<void> {
+    const partitionAt = (pos: number) => this.store.keys.partitionOf(slotOfPosition(pos));
+    const spans = move.sources.map(([from, end]) => [partitionAt(from), partitionAt(end - 1)]);
+    const isSource = (p: number) => spans.some(([first, last]) => first <= p && p <= last);
     const found: KeyPlace[] = [];
     let looked = 0;
     for (const db of this.store.keys.databases)
       for (const [p, shard] of db.shards.entries())
-        for (const key of shard.size > 0 && (partitions?.has(p) ?? true) ? [...shard.names()] : []) {
+        for (const key of shard.size > 0 && isSource(p) ? [...shard.names()] : []) {
           if (move.moves(key)) found.push(this.store.placeOf(db, key));
           if (!PAGE_NAMES.isReachedBy(++looked)) continue;
           looked = 0;

@@ -1,6 +1,6 @@
 /**
- * Implements `gramme group add|remove`, and describes a change of the list of key groups for `gramme status` and the
- * console.
+ * Implements `gramme group add|remove|colocate|spread`, and describes a change of the list of key groups for
+ * `gramme status` and the console.
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -8,7 +8,7 @@ import type { Command } from 'commander';
 import { atAnyNode } from '../client/any-node.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { listOf, nodeCommand, pairs, printLine, sayJson, size, withNode } from '../client/node-options.ts';
-import { prefixWord } from './group-advice.ts';
+import { prefixWord } from './colocation.ts';
 import type { GroupChange } from './status-model.ts';
 import type { WaitOptions } from './wait-options.ts';
 
@@ -27,21 +27,30 @@ interface ChangeOptions extends WaitOptions {
  * @param seconds the parser for the value of `--timeout`
  */
 export function addGroupCommands(program: Command, seconds: (text: string) => number): void {
-  const group = program.command('group').description('change the groups of linearizable keys while the cluster serves');
+  const group = program
+    .command('group')
+    .description('change the groups of linearizable keys, or the colocated keys, while the cluster serves');
   const changing = (name: string, description: string) =>
     atAnyNode(nodeCommand(group, name, description))
       .option('--dry-run', 'only show how many keys would move, for how long, and the disk space that they need')
       .option('--no-wait', "don't wait until the keys have moved")
-      .option('--timeout <seconds>', 'give up waiting after this long; the change goes on', seconds)
-      .argument('<name>', 'the name of the group');
+      .option('--timeout <seconds>', 'give up waiting after this long; the change goes on', seconds);
   changing('add', 'add a group, or add prefixes to a group')
+    .argument('<name>', 'the name of the group')
     .argument('<prefix...>', "what the group's keys begin with")
     .action((name: string, prefixes: string[], options: ChangeOptions) => change(['ADD', name, ...prefixes], options));
   changing('remove', 'remove prefixes from a group, or the whole group; their keys stay, as ordinary keys')
+    .argument('<name>', 'the name of the group')
     .argument('[prefix...]', 'all prefixes unless set')
     .action((name: string, prefixes: string[], options: ChangeOptions) =>
       change(['REMOVE', name, ...prefixes], options),
     );
+  changing('colocate', 'give the keys of these prefixes one slot, so that commands on several of them need no leases')
+    .argument('<prefix...>', 'what the keys begin with')
+    .action((prefixes: string[], options: ChangeOptions) => change(['COLOCATE', ...prefixes], options));
+  changing('spread', 'spread colocated keys over all nodes again; the cluster does not colocate them again by itself')
+    .argument('[prefix...]', 'all colocated prefixes unless set')
+    .action((prefixes: string[], options: ChangeOptions) => change(['SPREAD', ...prefixes], options));
 }
 
 /** Parses the reply to `DYNAMO GROUPS CHANGE`. */
@@ -54,6 +63,8 @@ export function groupChangeOf(reply: Reply): GroupChange {
     goal: text('goal'),
     step: text('step'),
     makesRoom: row['makes-room'] === 1,
+    steps: Number(row['steps'] ?? 0),
+    stepsDone: Number(row['steps-done'] ?? 0),
     waitsFor: (row['waits-for'] as Reply[]).map(String),
     obstacle: text('obstacle'),
     movedCopies: Number(row['moved-copies']),
@@ -67,7 +78,8 @@ export function groupChangeOf(reply: Reply): GroupChange {
 
 const listWords = (list: string) => (list === '' ? 'no groups' : `'${list.split(' ').map(prefixWord).join(' ')}'`);
 
-function stepWords({ step, makesRoom, goal, list, movedCopies, strayCopies }: GroupChange): string {
+function stepWords({ step, makesRoom, goal, list, movedCopies, strayCopies, steps, stepsDone }: GroupChange): string {
+  if (steps > 0) return `moving the keys: ${stepsDone} of ${steps} steps are done`;
   if (makesRoom) return goal === list ? "freeing a former group's slot" : 'clearing a slot for the new group';
   if (step === 'moving' || step === 'moved') return `giving the keys their new slots: ${movedCopies} copies so far`;
   if (step === 'handing' || step === 'arrived')
@@ -96,7 +108,7 @@ async function change(words: string[], options: ChangeOptions): Promise<void> {
     const started = Date.now();
     const plan = pairs(await node.call('DYNAMO', 'GROUPS', 'PLAN', words));
     const [from, to, keys] = [String(plan['from']), String(plan['to']), Number(plan['keys'])];
-    const unavailableMs = Number(plan['unavailable-ms']);
+    const [unavailableMs, steps] = [Number(plan['unavailable-ms']), Number(plan['steps'] ?? 0)];
     const disks = listOf(plan['disks']).map(({ id, needs, has }) => ({
       id: String(id),
       needs: Number(needs),
@@ -104,11 +116,15 @@ async function change(words: string[], options: ChangeOptions): Promise<void> {
     }));
     const end = (state: string, line: string) =>
       options.json
-        ? sayJson({ from, to, keys, unavailableMs, disks, state, seconds: (Date.now() - started) / 1000 })
+        ? sayJson({ from, to, keys, unavailableMs, steps, disks, state, seconds: (Date.now() - started) / 1000 })
         : printLine(line);
     if (from === to) return end('unchanged', `nothing to change: the list is ${listWords(to)} already`);
     say(`the list changes from ${listWords(from)} to ${listWords(to)}`);
-    say(`${keys} ${keys === 1 ? 'key moves' : 'keys move'}; commands on them wait or get TRYAGAIN meanwhile`);
+    const how =
+      steps === 0
+        ? '; commands on them wait or get TRYAGAIN meanwhile'
+        : ` in ${steps} ${steps === 1 ? 'step' : 'steps'}; commands on the keys of a step wait for a moment`;
+    say(`${keys} ${keys === 1 ? 'key moves' : 'keys move'}${how}`);
     for (const { id, needs, has } of disks)
       if (needs > 0) say(`node ${id.slice(0, 8)} needs ${size(needs)} of disk space, and has ${size(has)}`);
     if (unavailableMs > 0) say(`the keys will be unavailable for about ${Math.ceil(unavailableMs / 1000)} s`);
@@ -123,10 +139,8 @@ async function change(words: string[], options: ChangeOptions): Promise<void> {
     await node.call('DYNAMO', 'GROUPS', words);
     if (options.wait === false) return end('begun', "the change has begun; 'gramme status' shows how it ends");
     await awaitEnd(node, lastVersion, options.timeout ?? 0, say);
-    end(
-      'finished',
-      'the change has finished. Put the new list into the configuration, or run CONFIG REWRITE at each node',
-    );
+    const next = steps > 0 ? '' : '. Put the new list into the configuration, or run CONFIG REWRITE at each node';
+    end('finished', `the change has finished${next}`);
   });
 }
 

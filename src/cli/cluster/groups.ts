@@ -1,11 +1,12 @@
 /** Collects each member's report on the key groups, and combines the reports for `gramme status` and the console. */
+
 import type { HungPart } from '../../cluster/consensus/disk-watch.ts';
 import { GROUP_STATES, type GroupState, type VoterState } from '../../cluster/group-status.ts';
-import type { HeldLease } from '../../cluster/leases/leased-prefixes.ts';
 import { groupProblems } from '../../status/group-health.ts';
 import type { Problem } from '../../status/health.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { type Fields, listOf } from '../client/node-options.ts';
+import { type ColocationView, colocationViewOf } from './colocation.ts';
 import { groupChangeOf, groupChangeWords, isChangingKeys } from './group-change.ts';
 import type { ClusterStatus, GroupChange, ListedGroup, NodeStatus } from './status-model.ts';
 
@@ -15,7 +16,7 @@ export interface GroupView {
   rows: Fields[] | null;
   isSettled: boolean;
   isListChanging: boolean;
-  leased: HeldLease[];
+  colocation?: ColocationView;
   change?: GroupChange;
 }
 
@@ -40,12 +41,12 @@ export async function askGroups(
   timeoutMs: number,
 ): Promise<GroupView> {
   const count = (field: string) => Number(info[field] ?? 0);
-  const askIf = (field: string, ...args: string[]) =>
-    count(field) > 0 ? node.ask(timeoutMs, 'DYNAMO', 'GROUPS', ...args).then(listOf, () => null) : [];
+  const askRows = () => node.ask(timeoutMs, 'DYNAMO', 'GROUPS').then(listOf, () => null);
+  const askSet = () => node.ask(timeoutMs, 'DYNAMO', 'GROUPS', 'COLOCATED').then(colocationViewOf, () => undefined);
   const askChange = () => node.ask(timeoutMs, 'DYNAMO', 'GROUPS', 'CHANGE').then(groupChangeOf, () => undefined);
-  const [rows, leased, change] = await Promise.all([
-    askIf('groups'),
-    askIf('borrowed_prefixes', 'BORROWED'),
+  const [rows, colocation, change] = await Promise.all([
+    count('groups') > 0 ? askRows() : [],
+    'colocated_prefixes' in info ? askSet() : undefined,
     'groups_change_under_way' in info ? askChange() : undefined,
   ]);
   return {
@@ -53,7 +54,7 @@ export async function askGroups(
     rows,
     isSettled: areGroupsSettled(info),
     isListChanging: count('groups_list_changing') > 0,
-    leased: (leased ?? []).map((row) => ({ prefixes: words(row['prefixes']), times: Number(row['times']) })),
+    colocation,
   };
 }
 
@@ -96,7 +97,9 @@ export function latestGroupChange(members: readonly MemberGroups[]): GroupChange
   return all.sort((a, b) => b.lastVersion - a.lastVersion || Number(b.isUnderWay) - Number(a.isUnderWay))[0];
 }
 
-function adviceOn({ obstacle }: GroupChange): string {
+function adviceOn({ obstacle, steps }: GroupChange): string {
+  if (obstacle === '' && steps > 0)
+    return 'wait until it has ended; commands on the keys of each step wait for a moment';
   if (obstacle === '') return 'wait until it has ended; commands on the keys that move wait or get TRYAGAIN';
   if (obstacle.endsWith(' is full'))
     return 'the change goes on when that disk has room. Enlarge it, or DEL keys that do not move. As a last resort, FLUSHDB and FLUSHALL work now at that member';

@@ -112,9 +112,16 @@ export interface ListedGroup extends SeenGroup {
   notServedAt: string[];
 }
 
-/** A suggestion to declare a key group. It does not indicate a fault. */
-export interface GroupAdvice extends Problem {
-  /** The line to add to the configuration. */
+/** The colocated set (`colocated-keys`). Its keys and their share of all keys are estimates, or null if unknown. */
+export interface ColocatedSet {
+  prefixes: string[];
+  keys: number | null;
+  share: number | null;
+}
+
+/** A suggestion that does not indicate a fault. */
+export interface Advice extends Problem {
+  /** The command to run. */
   line: string;
 }
 
@@ -137,8 +144,10 @@ export interface ClusterStatus extends Omit<RingFacts, 'size' | 'nodes' | 'lead'
   problems: Problem[];
   /** Findings that need attention soon, but must not hold up a rolling upgrade. They do not affect `ok`. */
   warnings: Problem[];
-  /** The suggested key groups. They do not affect `ok`. */
-  advice: GroupAdvice[];
+  /** Suggestions, which do not affect `ok`. */
+  advice: Advice[];
+  /** The field is absent while no keys are colocated. */
+  colocated?: ColocatedSet;
   /** The changed settings, which only `gramme status` fetches. */
   settings?: ChangedSetting[];
   /** The longest waits, the largest first. They do not affect `ok`. */
@@ -170,6 +179,9 @@ export interface GroupChange {
   goal: string;
   step: string;
   makesRoom: boolean;
+  /** The steps of a change of the colocated set, and how many of them are done. Both are 0 for any other change. */
+  steps: number;
+  stepsDone: number;
   waitsFor: string[];
   obstacle: string;
   movedCopies: number;

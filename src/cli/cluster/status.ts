@@ -20,9 +20,9 @@ import {
   table,
   withNode,
 } from '../client/node-options.ts';
+import { colocatedSetOf, colocatedSetWords, colocationAdviceOf, prefixWord } from './colocation.ts';
 import { diskFindings, fullestDisks, roomOf } from './disks.ts';
 import { askEvents, eventTime, eventWords, mergeEvents, type NodeEvents } from './events.ts';
-import { groupAdviceOf, prefixWord } from './group-advice.ts';
 import { groupChangeWords } from './group-change.ts';
 import { askGroups, type GroupView, groupProblemsOf, groupsOf, latestGroupChange } from './groups.ts';
 import { leftoverWarnings, problemsOf } from './problems.ts';
@@ -205,8 +205,10 @@ export async function statusOf(
   if (groups.length > 0) status.groups = groups;
   const groupChange = latestGroupChange(groupViews);
   if (groupChange !== undefined) status.groupChange = groupChange;
-  const leased = groupViews.flatMap((view) => view.leased);
-  status.advice = groupAdviceOf(leased, groups);
+  const colocationViews = groupViews.flatMap((view) => view.colocation ?? []);
+  const colocated = colocatedSetOf(colocationViews);
+  if (colocated !== undefined) status.colocated = colocated;
+  status.advice = colocationAdviceOf(colocationViews);
   status.problems = [...problemsOf(status), ...groupProblemsOf(groupViews, status), ...siteProblemsOf(views)];
   const findings = settingFindingsOf(heard, status.n);
   for (const { problems, warnings } of [findings, securityFindingsOf(nodes, answered)]) {
@@ -295,6 +297,7 @@ export async function status(target: StatusOptions): Promise<boolean> {
   printLine(`members        ${s.members} (${s.up} of ${s.nodes.length} known nodes up)`);
   printLine(`layout         ${s.layout}, ${s.partitions} partitions, N = ${s.n}, imbalance ${percent(s.imbalance)}`);
   printLine(`in transfer    ${s.moving} partitions`);
+  if (s.colocated !== undefined) printLine(`colocated      ${colocatedSetWords(s.colocated)}`);
   if (s.groupChange !== undefined) printLine(`groups         ${groupChangeWords(s.groupChange)}`);
   printLine(`hints waiting  ${s.hints}`);
   for (const n of s.nodes) {

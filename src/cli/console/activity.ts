@@ -19,7 +19,7 @@ const ROWS = 500;
 const COMMAND_CHARS = 500;
 const TOP: TopOptions = { hotMs: 3000, sizesMs: 10_000, count: 20, separator: ':', depth: 1 };
 /** Matches the polling commands of `gramme status`, whose connection has no name. */
-const LOOKS = /^(INFO (everything|events)|DYNAMO (RING|HINTS|GROUPS|GROUPS BORROWED|GROUPS CHANGE|SLOW))$/;
+const LOOKS = /^(INFO (everything|events)|DYNAMO (RING|HINTS|GROUPS|GROUPS COLOCATED|GROUPS CHANGE|SLOW))$/;
 
 export interface SlowCommand {
   node: string;

@@ -2,17 +2,18 @@
  * Polls all nodes every two seconds while the console runs, for their health, the ring and the numbers for the charts.
  * Each node's last response is kept, so that the page can show since when a node has been unreachable.
  */
+
 import { resolve } from 'node:path';
 import { hostAndPort } from '../../base/address.ts';
-import { shellWord } from '../../platform/os/start-command.ts';
+import { shellWord } from '../../base/logged-text.ts';
 import { joinGroups, KeyGroups, NO_GROUPS } from '../../ring/key-groups.ts';
 import { type AllWell, allWell, type Seen, type SeenNode, shortId } from '../../status/health.ts';
 import type { Drawn } from '../../status/markup.ts';
 import { byAddress, drawRing } from '../../status/ring-svg.ts';
 import type { Reply, Words } from '../client/connection.ts';
 import { type Address, type Fields, listOf, pairs } from '../client/node-options.ts';
+import { prefixWord } from '../cluster/colocation.ts';
 import { eventWords, mergeEvents, type NodeEvents } from '../cluster/events.ts';
-import { prefixWord } from '../cluster/group-advice.ts';
 import { groupChangeWords } from '../cluster/group-change.ts';
 import { askNode, statusOf } from '../cluster/status.ts';
 import type { ClusterStatus, ListedGroup, NodeStatus } from '../cluster/status-model.ts';

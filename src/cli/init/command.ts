@@ -19,6 +19,11 @@ export function addInitCommand(program: Command): void {
       'declare a key group, with commas between its prefixes; repeat it for more groups',
       (text, earlier: string[] = []) => [...earlier, text],
     )
+    .option(
+      '--colocate <prefixes>',
+      'give the keys of these prefixes one slot, with commas between the prefixes',
+      (text, earlier: string[] = []) => [...earlier, ...text.split(',')],
+    )
     .option('--cache <size>', 'evict the least recently used keys above this size, such as 2gb')
     .option(
       '--alias <host>',
@@ -30,6 +35,7 @@ export function addInitCommand(program: Command): void {
       new Option('--add', 'write folders for further nodes of the cluster in --out').conflicts([
         'profile',
         'group',
+        'colocate',
         'cache',
         'renew',
       ]),
@@ -38,6 +44,7 @@ export function addInitCommand(program: Command): void {
       new Option('--renew', 'issue new certificates for the nodes in --out, or only for the given hosts').conflicts([
         'profile',
         'group',
+        'colocate',
         'cache',
       ]),
     )

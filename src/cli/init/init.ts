@@ -2,9 +2,11 @@
  * `gramme init`: writes the files of a new cluster, of a further node, or new certificates. Each of the three checks
  * its arguments and makes all texts before it writes the first file, so that an error leaves nothing behind.
  */
+
 import { randomBytes } from 'node:crypto';
 import { formatAddress } from '../../base/address.ts';
 import { Config } from '../../config/config.ts';
+import { Colocation } from '../../ring/colocation.ts';
 import { NO_GROUPS } from '../../ring/key-groups.ts';
 import { printLine, printProgress } from '../client/node-options.ts';
 import { UsageError } from '../client/usage-error.ts';
@@ -19,6 +21,7 @@ export interface InitOptions {
   out: string;
   profile?: 'durable' | 'cache';
   group?: string[];
+  colocate?: string[];
   cache?: string;
   alias?: string[];
   local?: boolean;
@@ -67,6 +70,15 @@ function readGroups(texts: readonly string[]): Choices['groups'] {
   return groups;
 }
 
+function readColocation(prefixes: readonly string[]): Colocation {
+  try {
+    if (prefixes.join().includes('\ufffd')) throw new Error('a prefix must be UTF-8');
+    return new Colocation(prefixes);
+  } catch (error) {
+    throw new UsageError(`--colocate: ${(error as Error).message.replace('colocated-keys: ', '')}`);
+  }
+}
+
 /** Returns the files of new nodes, and the time at which their certificates expire. */
 async function newNodes(
   folder: ClusterFolder,
@@ -91,7 +103,8 @@ async function found(folder: ClusterFolder, hosts: readonly Host[], options: Ini
   checkHosts(hosts, isLocal);
   const cacheSize = readCacheSize(options);
   const isDurable = cacheSize === null && options.profile !== 'cache';
-  const choices = { hosts, isDurable, cacheSize, groups: readGroups(options.group ?? []) };
+  const groups = readGroups(options.group ?? []).withColocation(readColocation(options.colocate ?? []));
+  const choices = { hosts, isDurable, cacheSize, groups };
   folder.expectEmpty();
   const newSecret = () => randomBytes(SECRET_BYTES).toString('hex');
   const secrets = { cluster: newSecret(), ops: newSecret(), app: newSecret() };

@@ -1,12 +1,9 @@
 /** Writes the texts with which the operator and the application log in to a new cluster. */
+
 import { formatAddress } from '../../base/address.ts';
+import { shellWord } from '../../base/logged-text.ts';
 import type { Host } from './hosts.ts';
 import { PORTS } from './node-config.ts';
-
-/** Quotes a word for `sh`, unless it has no character with a meaning there. */
-export function shellWord(word: string): string {
-  return /^[\w./:@%+,-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
-}
 
 function exports(variables: Record<string, string>): string {
   return Object.entries(variables)

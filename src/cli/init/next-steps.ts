@@ -1,9 +1,10 @@
 /** What `gramme init` tells the operator after it has written its files. No text here has a secret. */
+
 import * as path from 'node:path';
+import { shellWord } from '../../base/logged-text.ts';
 import { VERSION } from '../../base/version.ts';
 import type { Model } from './cluster-folder.ts';
 import type { Host } from './hosts.ts';
-import { shellWord } from './logins.ts';
 import { bindsOwnAddress, type Choices, MASTER_NAME, PORTS } from './node-config.ts';
 import { PROXY_STEPS } from './proxy-files.ts';
 
@@ -26,7 +27,8 @@ export interface Written {
 const MAX_NODES_WITH_LEAD = 3;
 
 const NO_LEAD = `A fourth node ends the lead, which is the one node that runs all commands. With more than three nodes, each runs the
-commands of its share of the keys, so scripts and transactions on several keys become slower.`;
+commands of its share of the keys. The cluster colocates the keys that scripts and transactions use together, so that these
+stay fast. If those keys are too many, the fourth node waits, and 'gramme status' names the command to run.`;
 const NO_METRICS_BIND =
   "metrics-bind is not copied, because it has another machine's address. Add it to each new gramme.conf, or Prometheus can't reach that node.";
 const twoNodes = (isDurable: boolean) =>

@@ -129,9 +129,13 @@ metrics-port ${PORTS.metrics}`,
       : `# Above this size, a node evicts the least recently used keys.\nmaxmemory ${cacheSize}\nmaxmemory-policy allkeys-lru`,
     groups.isEmpty
       ? ''
-      : ['# Each key group has a name, and the prefixes of its keys.', ...splitGroups(groups.text).map(groupLine)].join(
-          '\n',
-        ),
+      : [
+          '# Each key group has a name, and the prefixes of its keys.',
+          ...splitGroups(groups.groupsText).map(groupLine),
+        ].join('\n'),
+    groups.colocation.isEmpty
+      ? ''
+      : `# These keys share one slot, so that commands on several of them stay fast in a larger cluster.\ncolocated-keys ${groups.colocation.prefixes.map(quoteWord).join(' ')}`,
   ].filter((block) => block !== '');
 }
 

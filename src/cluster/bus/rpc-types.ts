@@ -231,6 +231,8 @@ export const ASK_REPEAT = rpc(54, u53, optional(struct({ subjects: list(str), re
 export const ASK_KILL = rpc(56, bool, optional(str));
 /** Asks what a change of the list of key groups would move (`cluster/consensus/list-plan`). */
 export const ASK_SURVEY = rpc(57, json, json);
+/** Asks how the receiver's commands use the prefixes of keys (`cluster/colocation/prefix-counts`). */
+export const ASK_PREFIX_COUNTS = rpc(100, nothing, json);
 /** Exchanges the choice of the master that Sentinel ports name (`server/failover/master-election`). */
 export const TELL_MASTER = rpc(58, sentinelState, sentinelState);
 /** Asks which clients of StackExchange.Redis are in Sentinel mode (`server/failover/sentinel-multiplexers`). */

@@ -52,7 +52,7 @@ export interface GroupDeps {
  * group serves the keys that it had before.
  */
 export function servesList({ store, listChanges }: Pick<GroupDeps, 'store' | 'listChanges'>, hash: number): boolean {
-  return hash !== 0 && (hash === store.keys.groups.hash || hash === listChanges.move?.from.hash);
+  return hash !== 0 && (hash === store.keys.groups.groupsHash || hash === listChanges.move?.from.groupsHash);
 }
 
 /** A client gets an error after this long if its group has no coordinator with a majority, in ms. */

@@ -128,7 +128,7 @@ export class Groups {
     if (identity.hasNewGroups && !hasOtherMembers) await store.changeIdentity({ hasNewGroups: false });
     // Release 0.5.0 does not set `hasNewGroups`. A change of the list that began under that release shows only in the
     // list hash of the saved configurations.
-    const isOutdated = configurations.some(({ list }) => list !== 0 && list !== keys.groups.hash);
+    const isOutdated = configurations.some(({ list }) => list !== 0 && list !== keys.groups.groupsHash);
     this.isWaitingForMembers = identity.hasNewGroups === true || (isOutdated && this.deps.listChanges.move === null);
     if (keys.groups.list.length > 0) await this.lostWrites.open();
     await this.makeGroups(true);
@@ -212,7 +212,8 @@ export class Groups {
     const { deps } = this;
     const members = new Copies(deps, new GroupLog(deps.peers.self, newHead(0), []), '', 0);
     const hasCurrentConfigurations = () =>
-      this.all.length > 0 && this.all.every(({ log }) => log.head.configuration.list === deps.store.keys.groups.hash);
+      this.all.length > 0 &&
+      this.all.every(({ log }) => log.head.configuration.list === deps.store.keys.groups.groupsHash);
     if (deps.listChanges.isOwnRequest)
       deps.log.warn(
         {},
@@ -296,7 +297,7 @@ export class Groups {
    */
   async whenListIsStored(): Promise<void> {
     const { store, sleep } = this.deps;
-    const { hash } = store.keys.groups;
+    const hash = store.keys.groups.groupsHash;
     const isCurrent = ({ log }: Group) => log.head.configuration.list === hash;
     await this.leaving;
     for (const [name, file] of this.files) {
@@ -307,7 +308,7 @@ export class Groups {
     do {
       await Promise.all(this.all.map((group) => group.until(() => isCurrent(group)).then(() => group.whenSaved())));
       if (!this.all.every(isCurrent)) await sleep(SURVEY_MS);
-    } while (!this.isStopped && hash === store.keys.groups.hash && !this.all.every(isCurrent));
+    } while (!this.isStopped && hash === store.keys.groups.groupsHash && !this.all.every(isCurrent));
   }
 
   // ------------------------------------------------------------------ calls from the rest of the node

@@ -17,19 +17,30 @@
  * across restarts, until it sees all votes or an abandonment. So the move happens on all members or on none, and no
  * node serves a moving key under the new list before all nodes have stopped serving it under the former one.
  *
+ * A change of the colocated set is a series of small moves, its *steps*. A step goes on without one failed member: the
+ * others abandon it together, or finish it (`list-votes.ts`). That member has voted, and so still holds the step's keys
+ * back when it returns. The next step waits until it has caught up.
+ *
  * The end of a move, of either kind, raises the list's version. A node adopts the list of a member with a later one.
  */
 import { GrammeError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
-import { KeyGroups } from '../../ring/key-groups.ts';
-import { KeyMove, nextMove } from '../../ring/key-move.ts';
-import { type AgreedList, type GroupList, MAX_FORMER_LISTS, saveGroupList } from '../../store/group-list.ts';
+import { KeyGroups, withinLimit } from '../../ring/key-groups.ts';
+import { KeyMove, nextMove, unfinishedGoal } from '../../ring/key-move.ts';
+import {
+  type AgreedList,
+  type GroupList,
+  MAX_FORMER_LISTS,
+  saveGroupList,
+  spreadAfter,
+} from '../../store/group-list.ts';
 import type { Store } from '../../store/store.ts';
 import { Listeners } from '../events/cluster-events.ts';
 import { hasReached, type ListReport, type Members, type Step } from './list-members.ts';
 import { type ListPlan, lackOfRoom, planOf } from './list-plan.ts';
+import { verdictOf } from './list-votes.ts';
 
 /** The interval at which the conditions of the next step are checked during a change, in ms. */
 const STEP_MS = 20;
@@ -38,8 +49,15 @@ const REPORT_MS = 250;
 /** A node that has not voted abandons a move when an obstacle has lasted this long, or the move `VOTE_MS`, in ms. */
 const OBSTACLE_MS = 1000;
 export const VOTE_MS = 10_000;
+/** A step of the colocated set bears with an obstacle or a missing vote for only this many ms. */
+const STEP_OBSTACLE_MS = 200;
+/** The pause between two steps, in which the commands that need all keys run, in ms. */
+const STEP_REST_MS = 100;
 /** The pause after a failure of the disk, and before a move that was abandoned is begun again, in ms. */
 const RETRY_MS = 1000;
+
+/** The interval at which `keepAsking` asks, in ms. */
+const ASK_MS = 5000;
 
 const RIVAL = 'another change of the list of groups is under way';
 
@@ -55,6 +73,9 @@ interface Attempt {
   isDone: () => boolean;
   obstacleSince: number | null;
   hasAllowedFlush?: boolean;
+  /** As in `Vote`. A node may have reported `moving` before a restart, so it does not give up after one. */
+  without?: string | undefined;
+  isResumed?: boolean;
 }
 
 export interface ListChangeStatus {
@@ -98,6 +119,7 @@ export class ListChanges {
   private isFollowing = false;
   private isStopped = true;
   private timer: Timer | null = null;
+  private asking: Timer | null = null;
   private reported = '';
   private reportedAt = 0;
   private nextBeginAt = 0;
@@ -112,6 +134,7 @@ export class ListChanges {
     const move = new KeyMove(KeyGroups.ofStored(list), KeyGroups.ofStored(vote.to));
     const step = keys.groups.stored === vote.to ? 'moved' : 'voted';
     this.hold({ ...vote, move }, step);
+    Object.assign(this.attempt!, { without: vote.without, isResumed: true });
     keys.frozen = move;
   }
 
@@ -128,6 +151,7 @@ export class ListChanges {
   stop(): void {
     this.isStopped = true;
     this.timer?.cancel();
+    this.asking?.cancel();
   }
 
   // ------------------------------------------------------------------ what the rest of the node asks
@@ -183,6 +207,19 @@ export class ListChanges {
     return this.attempt !== null && hasReached(this.attempt.step, 'handing');
   }
 
+  /** The member without which the keys of a step are handed over, or undefined. */
+  get spared(): string | undefined {
+    const { attempt, members } = this;
+    if (!attempt?.move.isStep || !members.canSpareOne) return undefined;
+    const down = this.participants.filter((id) => !members.isUp(id));
+    return down.length === 1 && attempt.members.includes(down[0]) ? down[0] : undefined;
+  }
+
+  /** As in `AgreedList`. */
+  get spread(): readonly string[] {
+    return this.stored.spread ?? [];
+  }
+
   /** A number for the handshake that grows with each beginning and end of a move. It is 0 while a request is open. */
   get stage(): number {
     return this.hasOpenRequest ? 0 : 1 + 2 * this.version + Number(this.attempt !== null);
@@ -226,23 +263,43 @@ export class ListChanges {
   /**
    * Begins a change to this list. Resolves when this node has voted for the first move, and rejects with
    * the reason if the change is refused or abandoned before that.
+   * @param leastSteps with this, the simulator lets its few keys enter or leave the colocated set in several steps
    */
-  async begin(wanted: KeyGroups): Promise<void> {
+  async begin(wanted: KeyGroups, leastSteps = 1): Promise<void> {
     const { keys } = this.deps.store;
-    const [present, goal] = [keys.groups, wanted.text];
+    const present = keys.groups;
     const expectNoObstacle = (lack: string | null) => {
       const why = this.isUnderWay || this.isBusy || keys.groups !== present ? RIVAL : (this.obstacle ?? lack);
       if (why !== null) throw new GrammeError('CONFIG', why);
     };
     expectNoObstacle(null);
-    const move = nextMove(present, goal);
-    if (move === null) return;
-    expectNoObstacle(lackOfRoom(await this.plan(wanted)));
+    if (wanted.text === present.text) return;
+    const { isStep } = new KeyMove(present, withinLimit(wanted));
+    expectNoObstacle(isStep && this.members.hasOlderMember ? 'a member still runs the previous release' : null);
+    const plan = await this.plan(wanted);
+    expectNoObstacle(lackOfRoom(plan));
+    const change = isStep ? present.colocation.changeTo(wanted.colocation, Math.max(leastSteps, plan.steps)) : null;
+    const { text: goal } = change === null ? wanted : present.withColocation(change);
+    const move = nextMove(present, goal)!;
     await new Promise<void>((resolve, reject) => {
       this.asker = { goal, resolve, reject };
       this.hold({ goal, move, members: this.members.ids() }, 'holding');
       this.step();
     });
+  }
+
+  /** Begins a change to the list that `wanted` returns whenever that differs, until the node stops. */
+  keepAsking(wanted: () => KeyGroups): void {
+    const { timers, log } = this.deps;
+    let isAsking = false;
+    const ask = async () => {
+      if (isAsking || this.isUnderWay || this.obstacle !== null) return;
+      const list = wanted();
+      isAsking = true;
+      await this.begin(list).finally(() => (isAsking = false));
+    };
+    const onRefusal = ({ message }: Error) => log.info({ why: message }, 'the list of groups can not be changed now');
+    this.asking = timers.every(ASK_MS, () => this.isStopped || void ask().catch(onRefusal));
   }
 
   // ------------------------------------------------------------------ reports
@@ -256,10 +313,16 @@ export class ListChanges {
       goal: stored.goal,
       outcome: stored.outcome,
       former: stored.former,
+      spread: this.spread,
       layout: members.layout(),
       obstacle: this.isUnderWay && !has('voted') ? this.obstacle : null,
       isFull: this.isFull,
-      attempt: attempt && { goal: attempt.goal, members: attempt.members, step: attempt.step },
+      attempt: attempt && {
+        goal: attempt.goal,
+        members: attempt.members,
+        step: attempt.step,
+        without: attempt.without,
+      },
       moved: has('moving') ? deps.store.regrouper.movedKeys : 0,
       strays: has('moved') ? members.strayKeys() : 0,
     };
@@ -291,25 +354,31 @@ export class ListChanges {
   }
 
   /** Returns true if all other participants have sent a report under this node's layout and version that passes. */
-  private allReport(passes: (report: ListReport) => boolean): boolean {
+  private allReport(passes: (report: ListReport) => boolean, except?: string): boolean {
     const { members, version } = this;
     const layout = members.layout();
     return this.participants.every((id) => {
       const report = this.reports.get(id);
-      return id === members.self || (report?.version === version && report.layout === layout && passes(report));
+      return (
+        id === members.self ||
+        id === except ||
+        (report?.version === version && report.layout === layout && passes(report))
+      );
     });
   }
 
   private haveAllReached({ goal }: Attempt, step: Step): boolean {
     const isSame = (other: string) => other === goal || breaks.countsRivalVotes;
-    return this.allReport(({ attempt }) => attempt !== null && isSame(attempt.goal) && hasReached(attempt.step, step));
+    const passes = ({ attempt }: ListReport) =>
+      attempt !== null && isSame(attempt.goal) && hasReached(attempt.step, step);
+    return this.allReport(passes, hasReached(step, 'moved') ? this.spared : undefined);
   }
 
   private sendReport(): void {
     if (!this.mayReport) return;
     const { attempt, stored } = this;
     const now = this.deps.clock.monotonic();
-    const summary = [this.version, stored.goal, attempt?.goal, attempt?.step].join('\n');
+    const summary = [this.version, stored.goal, attempt?.goal, attempt?.step, attempt?.without].join('\n');
     if (summary === this.reported && !(this.isActive && now - this.reportedAt >= REPORT_MS)) return;
     [this.reported, this.reportedAt] = [summary, now];
     this.members.send(this.report);
@@ -317,7 +386,8 @@ export class ListChanges {
 
   // ------------------------------------------------------------------ steps
 
-  private get obstacle(): string | null {
+  /** Why this node can't vote for a move now, or null. */
+  get obstacle(): string | null {
     const { store } = this.deps;
     if (store.backups > 0) return 'a backup is being made';
     if (store.trouble !== null || store.journal.failure !== null) return 'a node has trouble with its disk or its data';
@@ -401,10 +471,11 @@ export class ListChanges {
   }
 
   private acceptRequest(): Promise<void> {
-    const { stored: list, text: configured } = this.deps.store.keys.groups;
+    const { stored: list, groupsText: configured } = this.deps.store.keys.groups;
     // A cluster that has never changed its list online goes back and forth by restarts.
-    const former = this.version === 0 ? [] : this.formerListsWith([KeyGroups.ofStored(this.stored.list).hash]);
-    return this.save({ list, configured, goal: null, outcome: null, former, other: null });
+    const former = this.version === 0 ? [] : this.formerListsWith([KeyGroups.ofStored(this.stored.list).groupsHash]);
+    const goal = unfinishedGoal(this.deps.store.keys.groups);
+    return this.save({ list, configured, goal, outcome: null, former, other: null });
   }
 
   private formerListsWith(hashes: readonly number[]): number[] {
@@ -457,8 +528,7 @@ export class ListChanges {
     }
     const now = clock.monotonic();
     const { obstacle } = this;
-    attempt.obstacleSince = obstacle === null ? null : (attempt.obstacleSince ?? now);
-    const isHopeless = now - (attempt.obstacleSince ?? now) >= OBSTACLE_MS || now - attempt.beganAt >= VOTE_MS;
+    const isHopeless = this.hasLasted(attempt, obstacle !== null) || now - attempt.beganAt >= VOTE_MS;
     // A move can be decided without this node if it has joined late, or has lost its vote with a restored volume.
     const mustFollow = !attempt.members.includes(this.members.self) || this.isDecided(attempt);
     if (isHopeless && !mustFollow) this.abandon(attempt, this.anyObstacle ?? 'the members did not get ready in time');
@@ -470,6 +540,31 @@ export class ListChanges {
     } else if (!attempt.isDone()) return;
     else if (attempt.step === 'holding') attempt.step = 'drained';
     else if (obstacle === null || mustFollow) this.run(() => this.vote(attempt));
+  }
+
+  /** Notes whether something is in the attempt's way. Returns true if that has been so for too long. */
+  private hasLasted(attempt: Attempt, isInTheWay: boolean): boolean {
+    const now = this.deps.clock.monotonic();
+    attempt.obstacleSince = isInTheWay ? (attempt.obstacleSince ?? now) : null;
+    return now - (attempt.obstacleSince ?? now) >= (attempt.move.isStep ? STEP_OBSTACLE_MS : OBSTACLE_MS);
+  }
+
+  private async giveUp(attempt: Attempt, without: string): Promise<void> {
+    const { goal, move, members } = attempt;
+    await this.save({ vote: { goal, to: move.to.stored, members, without } });
+    attempt.without = without;
+  }
+
+  private verdictOn(attempt: Attempt): ReturnType<typeof verdictOf> {
+    const stanceOf = (id: string) => {
+      const { version, list, attempt: theirs } = this.reportOf(id) ?? {};
+      return version === this.version && list === this.stored.list && theirs?.goal === attempt.goal
+        ? theirs
+        : undefined;
+    };
+    const { self } = this.members;
+    const stances = new Map([self, ...this.participants].map((id) => [id, id === self ? attempt : stanceOf(id)]));
+    return verdictOf(self, stances, this.haveAllReached(attempt, 'voted') || breaks.movesWithoutVotes);
   }
 
   private async vote(attempt: Attempt): Promise<void> {
@@ -484,11 +579,13 @@ export class ListChanges {
     const { step, move, goal } = attempt;
     const { members } = this;
     if (step === 'voted') {
-      const { rivals } = this;
-      if (this.isDecided(attempt) || this.haveAllReached(attempt, 'voted') || breaks.movesWithoutVotes) {
+      const [{ rivals, spared }, verdict] = [this, this.verdictOn(attempt)];
+      const mayGiveUp = spared !== undefined && attempt.without === undefined && !attempt.isResumed;
+      if (verdict === 'move') {
         attempt.step = 'moving';
         this.run(() => members.moveKeys(move.to).then(() => void (attempt.step = 'moved')));
-      }
+      } else if (verdict === 'abandon') this.abandon(attempt, members.absence() ?? 'a member was out of reach');
+      else if (this.hasLasted(attempt, mayGiveUp)) this.run(() => this.giveUp(attempt, spared!));
       // A restart can lead to votes for two moves, neither of which can then get all votes.
       else if (!breaks.countsRivalVotes && rivals.some((x) => x.goal !== goal && hasReached(x.step, 'voted')))
         this.abandon(attempt, RIVAL);
@@ -506,22 +603,32 @@ export class ListChanges {
   // ------------------------------------------------------------------ the end of a move
 
   private finish({ move, goal }: Attempt): void {
-    const outcome = move.onlyMakesRoom ? this.stored.outcome : { goal, why: null, version: this.version + 1 };
     const rest = nextMove(move.to, goal) === null ? null : goal;
-    this.run(() => this.conclude({ version: this.version + 1, list: move.to.stored, goal: rest, outcome }));
+    const isLast = move.isStep ? rest === null : !move.onlyMakesRoom;
+    const outcome = isLast ? { goal, why: null, version: this.version + 1 } : this.stored.outcome;
+    const spread = isLast ? spreadAfter(goal, this.spread) : this.spread;
+    this.run(() => this.conclude({ version: this.version + 1, list: move.to.stored, goal: rest, outcome, spread }));
   }
 
-  /** Ends the move without moving any key. A slot that was reserved for it is released by a later move. */
+  /**
+   * Ends the move without moving any key. A slot that was reserved for it is released by a later move.
+   * A change of the colocated set whose first step is done goes on later.
+   */
   private abandon({ move: { from }, goal }: Attempt, why: string): void {
-    const outcome = goal === from.text ? this.stored.outcome : { goal, why, version: this.version + 1 };
-    const rest = from.reserved.length > 0 ? from.text : null;
+    const rest = from.reserved.length > 0 ? from.text : unfinishedGoal(from);
+    const outcome =
+      goal === rest || goal === from.text ? this.stored.outcome : { goal, why, version: this.version + 1 };
     this.run(() => this.conclude({ version: this.version + 1, list: from.stored, goal: rest, outcome }));
   }
 
   /** Adopts a member's later list. If this node has missed the move that led to it, the node makes that move now. */
-  private async adopt({ version, list, goal, outcome, former }: AgreedList): Promise<void> {
+  private async adopt({ version, list, goal, outcome, former, spread }: AgreedList): Promise<void> {
     const { store, log } = this.deps;
-    const agreed = { version, list, goal, outcome, former };
+    const agreed = { version, list, goal, outcome, former, spread };
+    // A member that a step has spared still holds all keys back that must move, and can serve the others meanwhile.
+    const held = this.stored.vote !== null && this.move?.isStep ? [this.move.from, this.move.to] : [];
+    const placed = held.find(({ stored }) => stored === list);
+    if (placed !== undefined && store.keys.groups.stored !== list) await this.members.moveKeys(placed);
     if (store.keys.groups.stored === list && !this.isFollowing) return this.conclude(agreed);
     this.isFollowing = true;
     log.warn({ list }, 'this node has missed a change of the list of groups, and serves no key until it has caught up');
@@ -537,12 +644,15 @@ export class ListChanges {
     const { store, clock } = this.deps;
     const { stored: before, move } = this;
     const [from, to] = [before.list, agreed.list].map(KeyGroups.ofStored);
-    const former = this.formerListsWith([...(from.text === to.text ? [] : [from.hash]), ...(agreed.former ?? [])]);
+    const former = this.formerListsWith([
+      ...(from.groupsText === to.groupsText ? [] : [from.groupsHash]),
+      ...(agreed.former ?? []),
+    ]);
     const hasEnded = agreed.outcome?.version !== before.outcome?.version;
     this.isConcluding = true;
-    await this.save({ ...agreed, former, other, vote: null });
+    await this.save({ ...agreed, former, spread: agreed.spread ?? this.spread, other, vote: null });
     this.isConcluding = false;
-    this.nextBeginAt = agreed.list === before.list ? clock.monotonic() + RETRY_MS : 0;
+    this.nextBeginAt = clock.monotonic() + (agreed.list === before.list ? RETRY_MS : move?.isStep ? STEP_REST_MS : 0);
     this.attempt = this.move = store.keys.frozen = null;
     this.answer((agreed.outcome?.goal === this.asker?.goal && agreed.outcome?.why) || RIVAL);
     if (from.text !== to.text) this.members.onListChanged();

@@ -4,7 +4,7 @@
  */
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
-import type { AgreedList } from '../../store/group-list.ts';
+import type { AgreedList, Vote } from '../../store/group-list.ts';
 import type { Store } from '../../store/store.ts';
 import { type Survey, surveyRows } from './list-plan.ts';
 
@@ -24,7 +24,7 @@ export interface ListReport extends AgreedList {
   readonly obstacle: string | null;
   /** True if the sender's full disk holds up a move that is decided. */
   readonly isFull: boolean;
-  readonly attempt: { readonly goal: string; readonly members: readonly string[]; readonly step: Step } | null;
+  readonly attempt: (Omit<Vote, 'to'> & { readonly step: Step }) | null;
   /** The keys that the sender has moved, and those that it holds without being their replica. */
   readonly moved: number;
   readonly strays: number;
@@ -41,6 +41,9 @@ export interface Members {
   isUp(id: string): boolean;
   /** Returns a sentence about a member that is down, or null if all are up. */
   absence(): string | null;
+  /** True if every key has so many replicas that a step of the colocated set can do without one member. */
+  readonly canSpareOne: boolean;
+  readonly hasOlderMember: boolean;
   /** Returns why no move may be decided now, or null. */
   obstacle(): string | null;
   send(report: ListReport): void;
@@ -72,6 +75,8 @@ export function withoutPeers(store: Store, obstacle: string | null): Members {
     layout: () => 0,
     isUp: () => true,
     absence: () => null,
+    canSpareOne: false,
+    hasOlderMember: false,
     obstacle: () => obstacle,
     send: () => {},
     survey: async (to) => [await surveyRows(store, to, () => [self], [self])],

@@ -3,8 +3,11 @@
  * needs, and the time for which those keys are unavailable. Each member *surveys* its own rows, by their names and
  * sizes. A key counts at the first of its replicas that takes part.
  */
+
+import { MAX_STEPS } from '../../ring/colocation.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import { KeyMove } from '../../ring/key-move.ts';
+import { slotOfPosition } from '../../ring/position.ts';
 import { liveKeysOf, pagesOfNames } from '../../store/regroup.ts';
 import type { Store } from '../../store/store.ts';
 
@@ -19,6 +22,9 @@ const SPACE_FACTOR = 1.25;
 /** The duration of a move without keys, and what each name, copy and byte adds at one node, in ms. */
 const MOVE_MS = { least: 1000, name: 0.002, copy: 0.05, sentCopy: 0.15, sentByte: 1 / 15_000 };
 
+/** A step of the colocated set gets so many keys that their estimated time is this many ms. */
+const STEP_MS = 100;
+
 export interface Survey {
   readonly id: string;
   /** The names that the node has read, and the copies of moving keys that it holds. */
@@ -26,8 +32,10 @@ export interface Survey {
   copies: number;
   /** The bytes by which those copies make the file grow when they get their new slots. */
   growth: number;
-  /** The moving keys that count at this node. */
+  /** The moving keys that count at this node, their bytes, and the most copies that leave one slot of a database. */
   keys: number;
+  bytes: number;
+  tagKeys: number;
   /** What each member would gain of those keys, by its id. */
   readonly gains: Record<string, { copies: number; bytes: number }>;
   /** The bytes that the node can write before its disk counts as full, or null if it has no files. */
@@ -36,6 +44,10 @@ export interface Survey {
 
 export interface ListPlan {
   readonly keys: number;
+  readonly bytes: number;
+  readonly tagKeys: number;
+  /** The number of steps, if the colocated set changes. */
+  readonly steps: number;
   /** An estimate of the time for which the moving keys are unavailable, in ms. */
   readonly ms: number;
   readonly disks: readonly { readonly id: string; readonly needs: number; readonly has: number }[];
@@ -57,16 +69,33 @@ export async function surveyRows(
   const from = keys.groups;
   const { free, reserved } = journal.room;
   const room = Number.isFinite(free) ? Math.max(0, Math.floor(free - reserved)) : null;
-  const survey: Survey = { id: identity.nodeId, names: 0, copies: 0, growth: 0, keys: 0, gains: {}, room };
+  const survey: Survey = {
+    id: identity.nodeId,
+    names: 0,
+    copies: 0,
+    growth: 0,
+    keys: 0,
+    bytes: 0,
+    tagKeys: 0,
+    gains: {},
+    room,
+  };
   const groupOf = (list: KeyGroups, key: string) => list.at(list.slotOf(key))?.name;
   const isOwn = (key: string) => homesOf(from.slotOf(key)).find((id) => surveyors.includes(id)) === survey.id;
-  for await (const { db, page } of pagesOfNames(store, new KeyMove(from, to))) {
-    const moving = page.filter(({ key }) => groupOf(from, key) !== groupOf(to, key));
+  const move = new KeyMove(from, to);
+  const run = { slot: -1, keys: 0 };
+  for await (const { db, page } of pagesOfNames(store, move)) {
+    const moving = page.filter(({ key }) => (move.isStep ? move.moves(key) : groupOf(from, key) !== groupOf(to, key)));
+    for (const { pos } of moving) {
+      if (run.slot !== slotOfPosition(pos)) [run.slot, run.keys] = [slotOfPosition(pos), 0];
+      survey.tagKeys = Math.max(survey.tagKeys, ++run.keys);
+    }
     const sizes = await engine.bytesAt?.(moving.map(({ pos }) => [db.index, pos]));
     const rows = moving.map(({ key, pos }, i) => ({ key, pos, size: sizes?.[i] ?? 0 }));
     const own = rows.filter(({ key }) => isOwn(key));
     const small = own.filter(({ size }) => size <= TOMBSTONE_BYTES);
     for (const { key, size } of rows) survey.growth += ROW_BYTES + key.length + Math.min(size, GAP_BYTES);
+    for (const { key, size } of own) survey.bytes += key.length + size;
     survey.names += page.length;
     survey.copies += moving.length;
     survey.keys += own.length - small.length + (await liveKeysOf(store, db, small)).size;
@@ -83,13 +112,15 @@ export async function surveyRows(
 
 export function planOf(surveys: readonly Survey[]): ListPlan {
   const disks: ListPlan['disks'][number][] = [];
-  let [keys, ms] = [0, 0];
+  let [keys, bytes, tagKeys, ms] = [0, 0, 0, 0];
   for (const survey of surveys) {
     const gained = (field: 'copies' | 'bytes') =>
       surveys.reduce((n, { gains }) => n + (gains[survey.id]?.[field] ?? 0), 0);
     const ownMs = survey.names * MOVE_MS.name + survey.copies * MOVE_MS.copy;
     ms = Math.max(ms, ownMs + gained('copies') * MOVE_MS.sentCopy + gained('bytes') * MOVE_MS.sentByte);
     keys += survey.keys;
+    bytes += survey.bytes;
+    tagKeys = Math.max(tagKeys, survey.tagKeys);
     if (survey.room !== null)
       disks.push({
         id: survey.id,
@@ -97,7 +128,8 @@ export function planOf(surveys: readonly Survey[]): ListPlan {
         has: survey.room,
       });
   }
-  return { keys, ms: Math.ceil(MOVE_MS.least + ms), disks };
+  const steps = Math.min(MAX_STEPS, Math.ceil(ms / STEP_MS) || 1);
+  return { keys, bytes, tagKeys, steps, ms: Math.ceil(MOVE_MS.least + ms), disks };
 }
 
 /** Returns a sentence about a member whose disk has no room for the change, or null if all have room. */

@@ -30,12 +30,10 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Peer } from '../bus/peers.ts';
 import { LeaseGrantor } from './grantor.ts';
 import { LeaseHolder } from './holder.ts';
-import { LeasedPrefixes } from './leased-prefixes.ts';
 import { type LeaseStats, type LeasesDeps, leaseTime } from './protocol.ts';
 
 export class Leases {
   readonly stats: LeaseStats = { given: 0, refused: 0, recalled: 0, expired: 0, late: 0, taken: 0 };
-  readonly prefixes: LeasedPrefixes;
   readonly grantor: LeaseGrantor;
   readonly holder: LeaseHolder;
   /** For each peer, the latest delivery that must finish before keys pass to another node (`keepKeysUntil`). */
@@ -44,7 +42,6 @@ export class Leases {
 
   constructor(deps: LeasesDeps) {
     this.deps = deps;
-    this.prefixes = new LeasedPrefixes(deps.clock);
     this.grantor = new LeaseGrantor(deps, this.stats, this.pendingDeliveries);
     this.holder = new LeaseHolder(deps, this.stats, this.pendingDeliveries);
   }

@@ -10,6 +10,7 @@ import type { Timer } from '../../ports/clock.ts';
 import { claiming } from '../../ring/claim.ts';
 import type { Layout, Member } from '../../ring/layout.ts';
 import { canonicalMembers } from '../../ring/layout.ts';
+import { BUS_VERSION } from '../bus/handshake.ts';
 import type { Peer } from '../bus/peers.ts';
 import type { AddressBook } from '../discovery/address-book.ts';
 import type { ClusterMerge } from './cluster-merge.ts';
@@ -75,6 +76,8 @@ export class JoinAcceptor {
     if (membership.hasExpelled(id))
       throw new Error('this node was expelled: it can join again with an empty directory');
     const { identity, keys } = this.deps.store;
+    if (peer.link!.version < BUS_VERSION && !keys.groups.colocation.isEmpty)
+      throw new Error('the cluster has colocated keys, which this release does not know: upgrade this node');
     if (membership.clusterMerge.isChanging)
       throw new Error('the contacted node is busy merging clusters or lifting its flush floors');
     if (request.databases.some((db) => (keys.databases[db]?.floor ?? 0) >= Math.max(1, request.since)))
@@ -84,14 +87,15 @@ export class JoinAcceptor {
     if (delay === ADDRESS_IN_USE) throw new Error(delay);
     if (isNew && replaces === null && membership.requests.lacksMajority())
       throw new Error('the contacted node reaches no majority of the members');
-    if (isNew && delay === '') {
+    const whyDelayed = isNew && replaces === null ? this.deps.whyGrowthWaits() : delay;
+    if (isNew && whyDelayed === '') {
       this.joiners.set(id, request);
       this.admitSoon();
     }
     writeAnswer(w, ring, {
       charter: identity,
       replacesMember: replaces !== null,
-      whyDelayed: delay,
+      whyDelayed,
       names: membership.addressBook.names,
     });
   }

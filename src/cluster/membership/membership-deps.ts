@@ -49,6 +49,8 @@ export interface MembershipDeps extends BasicPorts {
   writeMin: () => number;
   /** Returns `Standing.listStage`. */
   listStage: () => number;
+  /** Returns why a node that replaces no member is not admitted yet, or '' (`cluster/colocation/colocator`). */
+  whyGrowthWaits: () => string;
   /** Returns the other sites, which are opened after the cluster. */
   otherSites: () => OtherSites;
   /**

@@ -41,7 +41,11 @@ export interface RepairDeps extends BasicPorts {
   /** Returns true if this node holds a lease on the key for a pending command. Such a key must not be handed off. */
   holdsLease: (place: KeyPlace) => boolean;
   /** The state of a change of the list of key groups (`cluster/consensus/list-changes`). */
-  listChanges: { readonly isPlacementInDoubt: boolean; readonly isHandingOver: boolean };
+  listChanges: {
+    readonly isPlacementInDoubt: boolean;
+    readonly isHandingOver: boolean;
+    readonly spared: string | undefined;
+  };
   /** Makes the peers refuse older copies of this node's files (`cluster/outdated-files`). */
   outdatedFiles: () => { raiseWatermark(allowedAgeMs: number): void; saveNow(): Promise<void> };
   /**

@@ -42,7 +42,10 @@ interface Stray {
   readonly p: number;
   readonly groups: KeyGroups;
   readonly homes: readonly string[];
+  /** The replicas, without one that a step of the colocated set spares. The keys are then sent, but not deleted. */
   readonly owners: readonly Peer[];
+  /** True if an owner may still lack a key. */
+  isIncomplete?: boolean;
   /** The Merkle bucket sums that were sent to the replicas, minus the hashes of the keys deleted here since. */
   sums: Float64Array;
   /**
@@ -51,6 +54,8 @@ interface Stray {
    */
   lacks: (Uint8Array | null)[];
 }
+
+const hasAllOwners = ({ owners, homes }: Stray) => owners.length === homes.length;
 
 /** A stray key that some replica may still lack. */
 interface UnconfirmedKey {
@@ -183,7 +188,9 @@ export class StrayHandoff {
       if (this.deps.ring.isMoving(p)) continue;
       const homes = this.deps.ring.homes(p);
       const owners = homes.map((id) => this.deps.peers.byId.get(id)).filter((x): x is Peer => x?.isHealthy ?? false);
-      if (homes.length === 0 || owners.length < homes.length) continue;
+      const { isHandingOver, spared = '' } = this.deps.listChanges;
+      const needed = homes.length - Number(isHandingOver && homes.includes(spared));
+      if (homes.length === 0 || owners.length < needed) continue;
       list.push({ p, groups, homes, owners, sums: new Float64Array(TREE_BUCKETS), lacks: [] });
     }
     this.isIncomplete =
@@ -195,7 +202,8 @@ export class StrayHandoff {
       while (some.length > 0) await Promise.all(some.splice(0, this.sideBySide(some)).map((s) => this.handOver(s)));
     }
     this.hasLargePartition = false;
-    const isComplete = !this.isIncomplete && list.every((s) => this.isCurrent(s) && !s.lacks.includes(null));
+    const isComplete =
+      !this.isIncomplete && list.every((s) => this.isCurrent(s) && !s.lacks.includes(null) && hasAllOwners(s));
     this.completeEpoch = isComplete ? epoch : -1;
   }
 
@@ -262,6 +270,7 @@ export class StrayHandoff {
         await this.task.runPiece(() => this.handKeysOver(s, db, some));
       }
     }
+    if (!hasAllOwners(s) && !s.isIncomplete) isAwaited = false;
     if (!isAwaited && this.isCurrent(s) && !this.hasHandedOver()) this.unchecked!.partitions.delete(s.p);
   }
 
@@ -277,7 +286,7 @@ export class StrayHandoff {
     await Promise.all(s.owners.map((peer) => this.askKeys(peer, rest)));
     const sent = rest.map(async (x) => {
       if (await this.deps.stateTransfer.sendToAll(x.lacking, x.place, !breaks.dropsUnsynced)) this.dropIfSame(s, x);
-      else this.isIncomplete = true;
+      else this.isIncomplete = s.isIncomplete = true;
     });
     await Promise.all(sent);
   }
@@ -291,9 +300,12 @@ export class StrayHandoff {
     const same = now.map((sum, b) => (sum === s.sums[b] ? 1 : 0));
     for (const place of places) {
       const o = this.keys.shard(place.db, place.slot).get(place.key);
-      if (o === undefined || o.contextHash() === 0 || (o.flags & IN_TREE) === 0) continue;
-      // A pending command holds a lease on the key. A later round hands the key off.
-      if (this.deps.holdsLease(place)) continue;
+      if (o === undefined || o.contextHash() === 0) continue;
+      // A later round hands a key off that is not in the tree yet, or on which a pending command holds a lease.
+      if ((o.flags & IN_TREE) === 0 || this.deps.holdsLease(place)) {
+        s.isIncomplete ||= this.keys.frozen?.moves(place.key) === true;
+        continue;
+      }
       const b = tree.bucketOf(positionOf(place.slot, place.key));
       const lacking = same[b] === 1 ? s.owners.filter((_, i) => s.lacks[i]![b] === 1) : [...s.owners];
       if (lacking.length === 0) this.drop(s, place, o);
@@ -313,6 +325,7 @@ export class StrayHandoff {
   private drop(s: Stray, place: KeyPlace, o: StoredKey): void {
     assert(this.keys.partitionOf(place.slot) === s.p, 'only keys of the stray partition are deleted');
     assert(!s.homes.includes(this.deps.peers.self), 'a home replica never deletes a key as a stray');
+    if (!hasAllOwners(s)) return;
     const b = this.deps.trees.tree(s.p).bucketOf(positionOf(place.slot, place.key));
     s.sums[b] = subtractHash(s.sums[b], o.term);
     this.forget(place, o);

@@ -56,6 +56,11 @@ const LIST_CHANGE: Source<Server> = {
   ...NODE,
   isShown: (server) => hasGroups(server) || server.listChanges.isUnderWay || server.listChanges.hasOutcome,
 };
+const wantedPrefixes = ({ routing }: Server) => routing?.cluster.colocator.leftToOperator?.prefixes.length ?? 0;
+const COLOCATION: Source<Server> = {
+  ...NODE,
+  isShown: (server) => !server.keys.groups.colocation.isEmpty || wantedPrefixes(server) > 0,
+};
 
 /** Returns the status of all other sites that are not forgotten. */
 export const linkedSites = ({ sites }: Server) => sites!.status().filter(({ state }) => state !== 'forgotten');
@@ -190,8 +195,6 @@ export const DYNAMO_FIGURES = [
       'Commands that ran with leases on keys of other coordinators.'),
     counter('commands_waited_for_lend', (m) => m.routing.stats.waitedForLease,
       'Commands that waited for a key that was leased to another node.'),
-    field('borrowed_prefixes', (m) => m.cluster.leases.prefixes.list().length,
-      'Sets of key prefixes on which scripts have [recently acquired leases](../MONITORING.md#the-advice-to-declare-a-group).'),
     counter('lends_given', (m) => m.cluster.leases.stats.given, 'Leases granted to other nodes.'),
     counter('lends_taken', (m) => m.cluster.leases.stats.taken, 'Leases acquired from other nodes.'),
     counter('lends_refused', (m) => m.cluster.leases.stats.refused, 'Requests for a lease that this node refused.'),
@@ -249,6 +252,12 @@ export const DYNAMO_FIGURES = [
   table('Key groups', LIST_CHANGE, [
     field('groups_change_under_way', (s) => s.listChanges.isUnderWay,
       '1 while the list of groups is changed online. It is also there without groups, once a change has begun.'),
+  ]),
+  table('Key groups', COLOCATION, [
+    field('colocated_prefixes', (s) => s.keys.groups.colocation.prefixes.length,
+      'Prefixes in the [colocated set](../GROWING.md#colocated-keys).'),
+    field('colocated_prefixes_wanted', wantedPrefixes,
+      'Prefixes that this node has found to be used together, and whose keys are too many to move unasked.'),
   ]),
   table('Key groups', GROUPS, [
     field('groups', (g) => g.groups.length, 'Groups that are declared.'),

@@ -1,15 +1,16 @@
 /**
- * Implements `DYNAMO GROUPS` (docs/GROUPS.md). It lists the state of each key group, reports the key prefixes that
- * scripts often lease from other nodes, and can force a new configuration on a group that has lost its majority.
+ * Implements `DYNAMO GROUPS` (docs/GROUPS.md). It lists the state of each key group, describes the colocated set,
+ * and can force a new configuration on a group that has lost its majority.
  * `group-changes.ts` has the forms that change the list.
  */
 
 import { ReplyError } from '../../base/errors.ts';
 import { type GroupStatus, groupStatuses } from '../../cluster/group-status.ts';
+import { bytesOf } from '../../config/file-text.ts';
 import type { Server } from '../../services/context.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';
-import { arrayOf, replyValue } from '../core/reply-values.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { beginChange, planChange, showChange } from './group-changes.ts';
 import { dynamoCommand, mayCommit } from './ring.ts';
 
@@ -53,9 +54,19 @@ function list({ out, server }: CommandContext): void {
   replyValue(out, rows);
 }
 
-function leased({ out, server }: CommandContext): void {
-  const sets = server.routing?.cluster.leases.prefixes.list() ?? [];
-  arrayOf(sets, (set) => ({ ...set }))(out);
+function colocated({ out, server, keys }: CommandContext): void {
+  const colocator = server.routing?.cluster.colocator;
+  const [size, wanted] = [colocator?.size, colocator?.leftToOperator];
+  replyValue(out, {
+    prefixes: keys.groups.colocation.prefixes.map(bytesOf),
+    slot: keys.groups.commonSlot,
+    keys: size?.keys ?? null,
+    share: size?.share.toFixed(4) ?? null,
+    spread: server.listChanges.spread.map(bytesOf),
+    wanted: wanted?.prefixes.map(bytesOf) ?? [],
+    'wanted-keys': wanted?.keys ?? 0,
+    'wanted-bytes': wanted?.bytes ?? 0,
+  });
 }
 
 function force(c: CommandContext): void {
@@ -85,10 +96,10 @@ function force(c: CommandContext): void {
 function groups(c: CommandContext): void {
   const { argv } = c;
   if (argv.argc === 2) list(c);
-  else if (argv.argc === 3 && argv.is(2, 'BORROWED')) leased(c);
+  else if (argv.argc === 3 && argv.is(2, 'COLOCATED')) colocated(c);
   else if (argv.argc === 4 && argv.is(2, 'FORCE')) force(c);
   else if (argv.argc === 3 && argv.is(2, 'CHANGE')) showChange(c);
-  else if (argv.argc > 4 && argv.is(2, 'PLAN')) planChange(c);
+  else if (argv.argc > 3 && argv.is(2, 'PLAN')) planChange(c);
   else beginChange(c);
 }
 
@@ -97,10 +108,10 @@ export const groupsSubcommand = dynamoCommand({
   arity: -2,
   flags: ['readonly', 'noscript'],
   summary:
-    'Lists the groups of keys, with their voters and coordinators. BORROWED counts the prefixes of the keys that scripts have leased from other nodes lately. FORCE resumes a group whose majority is lost for good: acknowledged writes may be missing. ADD and REMOVE begin to change the list of groups, PLAN counts the keys that this would move, and CHANGE shows the progress. FORCE, ADD, REMOVE and PLAN need the right to run DYNAMO COMMIT.',
+    'Lists the groups of keys, with their voters and coordinators. COLOCATED describes the colocated set, and names the prefixes that are too large to enter it unasked. FORCE resumes a group whose majority is lost for good: acknowledged writes may be missing. ADD and REMOVE begin to change the groups, and COLOCATE and SPREAD the colocated set. PLAN counts the keys that this would move, and CHANGE shows the progress. FORCE, PLAN and the changes need the right to run DYNAMO COMMIT.',
   since: '0.5.0',
   complexity: 'O(N) where N is the number of groups, or for PLAN the number of keys.',
   syntax:
-    '[BORROWED | CHANGE | FORCE name | ADD name prefix [prefix ...] | REMOVE name [prefix ...] | PLAN ADD name prefix [prefix ...] | PLAN REMOVE name [prefix ...]]',
+    '[COLOCATED | CHANGE | FORCE name | ADD name prefix [prefix ...] | REMOVE name [prefix ...] | COLOCATE prefix [prefix ...] | SPREAD [prefix ...] | PLAN ADD name prefix [prefix ...] | PLAN REMOVE name [prefix ...] | PLAN COLOCATE prefix [prefix ...] | PLAN SPREAD [prefix ...]]',
   handler: groups,
 });

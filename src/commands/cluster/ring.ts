@@ -10,8 +10,10 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { type Holding, holdingOf } from '../../cluster/admin-rpc.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { commandFor, type Finding } from '../../cluster/colocation/colocator.ts';
 import { HEARTBEAT_MS } from '../../cluster/consensus/leadership.ts';
 import type { Planned } from '../../cluster/membership/layout-planner.ts';
+import { bytesOf } from '../../config/file-text.ts';
 import { TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { sleep } from '../../ports/clock.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -241,12 +243,29 @@ function plan(c: CommandContext): void {
   for (let i = 3; i < argv.argc; i++) ids.add(named(c, cluster, i).id);
   const without = [...ids];
   const { planner } = cluster.membership;
-  const replyOf = (planned: Planned | null) => {
+  const replyOf = (planned: Planned | null, found: Finding | null) => {
     removals.set(cluster, without);
-    return (out: ReplyWriter) => replyValue(out, planned && describePlan(planned, removalWarning(cluster, without)));
+    const warnings = [removalWarning(cluster, without), endsLead(c, planned) ? leadWarning(found) : null];
+    const warning = warnings.filter((text) => text !== null).join(' ') || null;
+    return (out: ReplyWriter) => replyValue(out, planned && describePlan(planned, warning));
   };
-  if (c.whole === argv) c.defer(planner.planInSlices(without).then(replyOf));
-  else replyOf(planner.plan(without))(out);
+  // The plan is of use even if a member does not count its keys.
+  const withFinding = async (planned: Planned | null) =>
+    replyOf(planned, endsLead(c, planned) ? await cluster.colocator.find().catch(() => null) : null);
+  if (c.whole === argv) c.defer(planner.planInSlices(without).then(withFinding));
+  else replyOf(planner.plan(without), null)(out);
+}
+
+function endsLead({ server }: CommandContext, planned: Planned | null): boolean {
+  const { ring } = server.routing!.cluster;
+  return planned !== null && ring.hasLead && ring.members.length <= ring.n && planned.next.members.length > ring.n;
+}
+
+function leadWarning(found: Finding | null): string {
+  const loss =
+    'This change ends the lead. A transaction or script on several keys then needs leases, and is several times slower, unless its keys are colocated (docs/GROWING.md).';
+  if (found === null) return loss;
+  return `${loss} Programs use ${found.keys} keys together that are not colocated. To move them before the change, run: ${bytesOf(commandFor('colocate', found.prefixes))}`;
 }
 
 /** Returns the warning for a plan that removes nodes without a majority, or null for any other plan. */

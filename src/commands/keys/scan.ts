@@ -23,8 +23,9 @@ import { isListed, LUA_ROUNDING, listAll, listRandom, listStep } from './listed-
 function withTag({ server }: CommandContext, pattern: string | null): (portion: Portion) => Portion {
   const tag = /^[^{]*(\{[^}*?[\\]+\})/.exec(pattern ?? '')?.[1];
   if (tag === undefined || !isMasterOf(server.routing!.cluster, slotOf(tag))) return (portion) => portion;
-  // The keys of a key group use the group's slot, regardless of their hash tag.
-  const slots = [slotOf(tag), ...server.keys.groups.list.map((group) => group.slot)];
+  // The keys of a key group use the group's slot, regardless of their hash tag, and the tag itself may be colocated.
+  const { list, colocation, commonSlot } = server.keys.groups;
+  const slots = [slotOf(tag), ...list.map((group) => group.slot), ...(colocation.isEmpty ? [] : [commonSlot])];
   const partitions = slots.map((slot) => server.keys.partitionOf(slot));
   return (portion) => ({ ...portion, has: (p) => partitions.includes(p) || portion.has(p) });
 }

@@ -2,16 +2,12 @@
  * Builds the shell command that restarts this server, which the console offers when the node is down. The command must
  * include all arguments: without its `--dir`, for example, the node would start empty.
  */
+import { shellWord } from '../../base/logged-text.ts';
 import { parseArguments, SECRET } from '../../config/config.ts';
 
 /** Further directives to hide, beside those of `SECRET`. The new name of a renamed command is as good as a password. */
 const ALSO_SECRET = /secret|pass|^rename-command$/;
 const SEVERAL_WORDS = ['user', 'rename-command'];
-
-/** Quotes a text as one shell word. */
-export function shellWord(text: string): string {
-  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
-}
 
 /**
  * Returns a shell command that contains no secret. Each secret becomes a variable, and the shell refuses the command

@@ -1,5 +1,5 @@
 /**
- * Holds back the commands on keys that are moving into or out of a key group (`cluster/consensus/list-changes`), and
+ * Holds back the commands on keys that are moving into or out of a group or the colocated set (`cluster/consensus/list-changes`), and
  * the commands that need all keys. They wait for the end of the move, and get `-TRYAGAIN` once it has lasted too long.
  * A waiting command delays the later commands of its connection, so that limit is short.
  *
@@ -20,7 +20,10 @@ type RunnerView = Pick<Runner, 'server' | 'keys' | 'timers' | 'table' | 'blockin
 
 /** Commands wait during this many ms of a move. */
 export const MOVE_WAIT_MS = 2000;
-/** The same for a move that only makes room. Its keys belong to no group, so their clients expect no error. */
+/**
+ * The same for a move that only makes room, and for a step of the colocated set. Their keys belong to no group, so their
+ * clients expect no error.
+ */
 export const ROOM_WAIT_MS = 10_000;
 
 /** The search commands that may need all keys of an index. */
@@ -28,7 +31,7 @@ const READS_INDEX = new Set(['ft.search', 'ft.aggregate', 'ft.info', 'ft.tagvals
 
 /** Returns the ms for which commands may still wait for the move. */
 export function waitMsFor(move: KeyMove, { server }: Pick<Runner, 'server'>): number {
-  return (move.onlyMakesRoom ? ROOM_WAIT_MS : MOVE_WAIT_MS) - server.listChanges.heldMs;
+  return (move.onlyMakesRoom || move.isStep ? ROOM_WAIT_MS : MOVE_WAIT_MS) - server.listChanges.heldMs;
 }
 
 export class MovingKeys {

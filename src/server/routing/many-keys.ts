@@ -205,10 +205,6 @@ export class ManyKeys {
     assert(!this.multiKeyLeases.hasKeys(client), 'a command that holds its leases does not acquire them again');
     const options = this.quorums.usualReadOptions();
     const read = (places: readonly KeyPlace[]) => this.quorums.quorumRead(command, places, options);
-    if (command.group === 'scripting') {
-      const names = positions.map((i) => argv.str(i));
-      this.cluster.leases.prefixes.note(names, this.runner.keys.groups);
-    }
     const { needsQuorumRead } = client.routing;
     return this.multiKeyLeases.beginAcquiring(
       client,

@@ -42,6 +42,7 @@ import type { CommandQuorums } from './command-quorums.ts';
 import type { ConnectionOrder } from './connection-order.ts';
 import type { GroupCommands } from './group-commands.ts';
 import { isOwnRoute, KeyChecks } from './key-checks.ts';
+import { KeySampling } from './key-sampling.ts';
 import { ManyKeys, type RunnerView } from './many-keys.ts';
 import type { MultiKeyLeases } from './multi-key-leases.ts';
 import * as placement from './placement.ts';
@@ -70,6 +71,7 @@ interface Deps {
 export class Router {
   readonly checks: KeyChecks;
   private readonly manyKeys: ManyKeys;
+  private readonly sampling: KeySampling;
   private readonly runner: RunnerView;
   private readonly cluster: Cluster;
   private readonly current: CurrentCommand;
@@ -100,6 +102,7 @@ export class Router {
     this.groupCommands = deps.groupCommands;
     this.checks = new KeyChecks(runner, cluster, deps);
     this.manyKeys = new ManyKeys(runner, cluster, { ...deps, checks: this.checks });
+    this.sampling = new KeySampling(runner, cluster.colocator.counts);
   }
 
   /** Decides whether the command may run on this node now. With any other outcome the caller has nothing more to do. */
@@ -133,7 +136,8 @@ export class Router {
   }
 
   /** Begins the undo log of the command that has just passed its last check, if that command may be rolled back. */
-  beginRun(): void {
+  beginRun(command: Command, argv: Argv): void {
+    this.sampling.onRun(command, argv);
     const { conditional, keyGroup } = this.current;
     if (!conditional && keyGroup === null) return;
     const { keys } = this.runner;
@@ -291,6 +295,7 @@ export class Router {
   mayAlsoUse(client: Client, place: KeyPlace, isFlushed: boolean): boolean {
     const { key, slot } = place;
     const { cluster, reruns } = this;
+    this.sampling.onUnnamedKey(key);
     this.waitForReplicas.unnamedKeyUsedAt = this.runner.clock.monotonic();
     if (cluster.status.isAlone) return true;
     if (this.current.keyGroup !== null) return this.groupCommands.mayAlsoUse(place);

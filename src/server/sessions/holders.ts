@@ -1,6 +1,7 @@
 /**
  * Says which nodes hold the records of a command, and since when that has been so. The answer depends on the members
  * and on the key groups. A missing record proves nothing across a change of either, because it may be in another place.
+ * The colocated set does not matter: a record stays at its nodes when a key moves, and a verdict asks all members.
  */
 import { hash32 } from '../../base/hash.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -54,8 +55,8 @@ export class Holders {
     const { keys, clock, server } = this.runner;
     const { owners, isReplicated } = this.ring;
     const logged = keys.groups.list.map(({ slot }) => this.cluster?.groups.at(slot) === null);
-    const signature = hash32([owners, isReplicated, keys.groups.hash, logged].join());
-    if (signature !== this.seen.signature || server.listChanges.move !== null)
+    const signature = hash32([owners, isReplicated, keys.groups.groupsHash, logged].join());
+    if (signature !== this.seen.signature || server.listChanges.move?.isStep === false)
       this.seen = { signature, since: clock.monotonic() };
     return this.seen;
   }

@@ -3,8 +3,10 @@
  * Each rule of a change of the list of groups has a planted bug. Each test plays one scene twice: the checkers must
  * complain with the bug, and must pass without it.
  */
+
 import assert from 'node:assert/strict';
 import type { Break } from '../../../base/planted-bugs.ts';
+import { planOf } from '../../../cluster/consensus/list-plan.ts';
 import { KeyGroups } from '../../../ring/key-groups.ts';
 import type { ClusterOptions, Machine } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
@@ -107,7 +109,7 @@ longTest('planted: a change ends before the keys have reached their new replicas
 longTest('planted: the votes for one change count for another', () =>
   isCaught('countsRivalVotes', /one rule for each key:/, { settings: WITH_GROUP }, async (s) => {
     // Both changes begin before either node has heard of the other, because their plans take no time.
-    for (const { server } of s.machines) server!.listChanges.plan = async () => ({ keys: 0, ms: 0, disks: [] });
+    for (const { server } of s.machines) server!.listChanges.plan = async () => planOf([]);
     const begin = (prefix: string, i: number) =>
       s.machines[i].server!.listChanges.begin(new KeyGroups(`counters c ${prefix}`));
     await s.sleep(500);
