@@ -2,10 +2,12 @@
  * An operator who keeps changing the list of key groups during a random run, whatever the nemesis does. The changes
  * move the keys that the run's clients use. No configuration file is updated, so every restart has an outdated one.
  */
+
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import { GROUP_PREFIX } from '../clients/contest.ts';
 import type { Ground, Machine, SimCluster } from '../cluster.ts';
 import type { SeededRandom } from '../world/random.ts';
+import { changeSet } from './set-operator.ts';
 
 /** The group of the run's contests. It gains and loses other prefixes, but keeps `GROUP_PREFIX`. */
 export const CONTEST_GROUP = 'contests';
@@ -26,12 +28,14 @@ export class ListOperator {
   private readonly ground: Ground;
   private readonly random: SeededRandom;
   private readonly hasSites: boolean;
+  private readonly colocates: boolean;
   private readonly names: readonly string[];
   private isStopped = false;
   private running: Promise<void> = Promise.resolve();
 
   /** @param hasContestGroup true if the run begins with the group `CONTEST_GROUP` */
-  constructor(ground: Ground, random: SeededRandom, hasContestGroup: boolean) {
+  constructor(ground: Ground, random: SeededRandom, hasContestGroup: boolean, colocates: boolean) {
+    this.colocates = colocates && ground.sites.length === 1;
     this.ground = ground;
     this.random = random;
     this.hasSites = ground.sites.length > 1;
@@ -72,6 +76,7 @@ export class ListOperator {
     const { ground, random } = this;
     const list = listOf(ground.sites[0]);
     if (list === undefined) return;
+    if (this.colocates && random.next() < 0.7) return changeSet(ground.sites[0], random, PREFIXES);
     const changes = Array.from({ length: random.next() < 0.25 ? 2 : 1 }, () => this.drawChange(list));
     const ask = async (site: SimCluster, words: string[]) => {
       await ground.time.sleep(random.next() * random.pick([0, 5, 100]));

@@ -53,6 +53,7 @@ The run:
   --linearizable        Puts all keys into one key group. It implies --strict, and any process may die at any time.
   --mixed               Lets nodes join and leave during other faults.
   --regroup             Adds the feature "regroup" to those that the seed draws.
+  --colocate            Like --regroup, but most changes move keys into or out of the colocated set.
   --parts BYTES         Splits the messages between nodes into parts of this size.
 
 More work for the feature "keys". Each option takes its share of the operations, such as 0.3:
@@ -75,6 +76,7 @@ Other kinds of run:
                         With --regroup, the list of groups changes before each action.
   --sessions            Runs programs on the real client core, with sessions. The seed draws everything else.
   --cuts                Like --sessions, but only the links of one node fail, on three, five or seven nodes.
+  --moves               Like --sessions, but one node fails while keys enter or leave the colocated set.
   --reads               Checks that no read under a read lease is stale. The seed draws everything else.
   --wait-scenes         Plays the scenes of rare waits and of the ends of connections, and prints their digests.
 

@@ -27,11 +27,11 @@ export class ListChanging {
   private readonly ballast: Ballast;
   private readonly onlookers: Onlookers;
 
-  constructor(ground: Ground, seed: number, hasContestGroup: boolean) {
+  constructor(ground: Ground, seed: number, hasContestGroup: boolean, colocates: boolean) {
     this.ground = ground;
     this.random = new SeededRandom(mix(seed, 15));
     this.watch = new ListWatch(ground, hasContestGroup ? [`${GROUP_PREFIX}steady`] : []);
-    this.operator = new ListOperator(ground, new SeededRandom(mix(seed, 12)), hasContestGroup);
+    this.operator = new ListOperator(ground, new SeededRandom(mix(seed, 12)), hasContestGroup, colocates);
     this.ballast = new Ballast(ground, new SeededRandom(mix(seed, 13)));
     this.onlookers = new Onlookers(ground, new SeededRandom(mix(seed, 26)));
   }

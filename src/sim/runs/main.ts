@@ -16,7 +16,7 @@ import { HELP } from './help.ts';
 import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { drawReadPlan, runReads } from './read-run.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
-import { drawCutPlan, drawSessionPlan, runSessions } from './session-run.ts';
+import { drawCutPlan, drawMovePlan, drawSessionPlan, runSessions, type SessionPlan } from './session-run.ts';
 import { playWaitScene, WAIT_SCENES } from './wait-scenes.ts';
 import { startWatchdog } from './watchdog.ts';
 
@@ -39,8 +39,8 @@ interface Asked {
   wishes: Wishes;
   operators: number | null;
   playsWaitScenes: boolean;
-  hasSessions: boolean;
-  hasCuts: boolean;
+  /** Draws the plan of a run with sessions, or is null for any other run. */
+  drawSessions: ((seed: number) => SessionPlan) | null;
   hasReads: boolean;
   trace: boolean;
   history: string | null;
@@ -57,7 +57,7 @@ function read(argv: string[]): Asked | null {
       ...{ faults: text, features: text, limits: text, strict: flag, linearizable: flag, mixed: flag, parts: text },
       ...{ direct: text, bursts: text, multi: text, json: text, transfers: text, messages: text, jobs: text },
       ...{ groups: text, regroup: flag, operators: text, trace: flag, history: text, reached: flag },
-      ...{ 'wait-scenes': flag, sessions: flag, cuts: flag, reads: flag },
+      ...{ 'wait-scenes': flag, sessions: flag, cuts: flag, moves: flag, colocate: flag, reads: flag },
     },
   });
   const range = /^(\d+)(?:-(\d+))?$/.exec(values.seeds ?? values.seed ?? '');
@@ -73,6 +73,7 @@ function read(argv: string[]): Asked | null {
   if (values.limits !== undefined) wishes.limits = readLimits(values.limits);
   if (values.parts !== undefined) wishes.cluster = { partBytes: Number(values.parts) };
   for (const name of ['strict', 'linearizable', 'mixed', 'regroup'] as const) if (values[name]) wishes[name] = true;
+  if (values.colocate) wishes.regroup = wishes.colocates = true;
   for (const name of ['direct', 'bursts'] as const)
     if (values[name] !== undefined) (wishes.workload ??= {})[name] = Number(values[name]);
   for (const [name, kind] of CLASSES)
@@ -90,8 +91,7 @@ function read(argv: string[]): Asked | null {
     wishes,
     operators: values.operators === undefined ? null : Number(values.operators),
     playsWaitScenes: values['wait-scenes'],
-    hasSessions: values.sessions || values.cuts,
-    hasCuts: values.cuts,
+    drawSessions: values.cuts ? drawCutPlan : values.moves ? drawMovePlan : values.sessions ? drawSessionPlan : null,
     hasReads: values.reads,
     trace: values.trace,
     history: values.history ?? null,
@@ -172,8 +172,8 @@ async function main(argv: string[]): Promise<number> {
       runs++;
       continue;
     }
-    if (asked.hasSessions || asked.hasReads) {
-      const plan = asked.hasReads ? drawReadPlan(seed) : (asked.hasCuts ? drawCutPlan : drawSessionPlan)(seed);
+    if (asked.drawSessions !== null || asked.hasReads) {
+      const plan = (asked.drawSessions ?? drawReadPlan)(seed);
       const problems = problemsOf(await ('trouble' in plan ? runSessions(plan, print) : runReads(plan, print)));
       runs++;
       if (problems.length > 0) failed.push(String(seed));

@@ -58,6 +58,8 @@ export interface RunOptions {
   mixed?: boolean;
   /** An operator changes the list of groups during the trouble. This excludes `linearizable`. */
   regroup?: boolean;
+  /** Most of these changes are of the colocated set, if there is only one site. */
+  colocates?: boolean;
   /** Values that replace those of a real server's limits. */
   limits?: Limits;
   print?: (line: string) => void;
@@ -153,7 +155,9 @@ async function run(options: RunOptions) {
   const hasOrder = (o: Op) => linked === null || isOwned(o.key);
   const workload = new Workload(cluster, seed, { ...USUAL, ...options.workload });
   const hasGroup = linearizable || options.commands?.placements.includes('group');
-  const changing = options.regroup ? new ListChanging(cluster, seed, hasGroup ?? false) : null;
+  const changing = options.regroup
+    ? new ListChanging(cluster, seed, hasGroup ?? false, options.colocates ?? false)
+    : null;
   const nemesis = new Nemesis(cluster, new SeededRandom(mix(seed, 4)), options.faults, {
     everyWriteSynced: linearizable || appendfsync === 'always',
     mixed: options.mixed ?? false,

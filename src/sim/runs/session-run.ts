@@ -6,6 +6,7 @@
  * - `aimed`: several faults meet in the ways that could make a verdict false.
  * - `nemesis`: the faults of all other random runs, among them changes of the members.
  */
+
 import { checkConvergence } from '../checkers/convergence.ts';
 import { type Verdict, verdict } from '../checkers/verdict.ts';
 import { GROUP, ORDINARY, SessionWorkload } from '../clients/session-workload.ts';
@@ -13,6 +14,7 @@ import { mix, SimCluster } from '../cluster.ts';
 import { drawLimits, type Limits, withLimits } from '../faults/limits.ts';
 import { FAULTS, Nemesis } from '../faults/nemesis.ts';
 import { COMPOUND_FAULTS, type SessionFault, SessionFaults, SINGLE_FAULTS } from '../faults/session-faults.ts';
+import { keepChangingSet } from '../faults/set-operator.ts';
 import { until } from '../processes.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -37,6 +39,8 @@ export interface SessionPlan {
   /** The one fault of a run that is not left to the seed. */
   readonly only?: SessionFault;
   readonly episodes?: number;
+  /** True if the ordinary keys keep entering and leaving the colocated set. */
+  readonly movesSet?: boolean;
 }
 
 export function drawSessionPlan(seed: number): SessionPlan {
@@ -61,6 +65,17 @@ export function drawCutPlan(seed: number): SessionPlan {
     episodes: 1,
     limits: {},
   };
+}
+
+/** Returns the plan of a run in which a node fails while keys enter or leave the colocated set. */
+export function drawMovePlan(seed: number): SessionPlan {
+  const plan = drawSessionPlan(seed);
+  const prefixes = [...new Set([...plan.prefixes, ORDINARY])];
+  const [nodes, only] = [
+    [3, 3, 4, 5, 6][seed % 5],
+    (['kill', 'freeze', 'power', 'vanish', 'isolate', 'kill'] as const)[seed % 6],
+  ];
+  return { ...plan, nodes, prefixes, trouble: 'single', only, episodes: 2, limits: {}, movesSet: true };
 }
 
 export function runSessions(plan: SessionPlan, print?: (line: string) => void): Promise<Verdict[]> {
@@ -96,6 +111,7 @@ async function run(plan: SessionPlan, print?: (line: string) => void): Promise<V
     const workload = new SessionWorkload(cluster, seed, prefixes, 3);
     await workload.start();
     if (isDurable) workload.publishPlainly(cluster);
+    const stopMoves = plan.movesSet ? keepChangingSet(cluster, new SeededRandom(mix(seed, 43)), [ORDINARY]) : null;
     await cluster.time.sleep(500);
     if (trouble === 'nemesis') {
       const options = { everyWriteSynced: true, mixed: random.next() < 0.5, siteFaults: null };
@@ -114,6 +130,11 @@ async function run(plan: SessionPlan, print?: (line: string) => void): Promise<V
         await mustBeWhole();
         await cluster.time.sleep(1500);
       }
+    }
+    if (stopMoves !== null) {
+      await stopMoves();
+      const hasEnded = async () => !cluster.members.some(({ server }) => server?.listChanges.isUnderWay);
+      if (!(await until(cluster, hasEnded, READY_MS, 100))) alive.problems.push('the keys have not finished moving');
     }
     await workload.stop();
     await mustBeWhole();

@@ -5,7 +5,9 @@
  * - The keys that do not move are served throughout.
  * - After healing, every change has finished or was abandoned, and all members have one list.
  */
+
 import { KEYS_MOVING } from '../../base/errors.ts';
+import { hasReached } from '../../cluster/consensus/list-members.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
 import type { GrammeServer } from '../../server/server.ts';
 import type { Window } from '../checkers/order.ts';
@@ -14,6 +16,8 @@ import type { Refusal } from '../clients/contest.ts';
 import type { Ground, Machine, SimCluster } from '../cluster.ts';
 
 const SAMPLE_MS = 10;
+/** The keys of a colocated prefix move in steps, so this many of them are looked at. */
+const SAMPLES_OF_PREFIX = 12;
 const PAUSE_MS = 150;
 /** A probe waits this long, in ms, because long scripts of other clients may delay it for seconds. */
 const ASK_MS = 15_000;
@@ -172,6 +176,13 @@ function keyUnderTwoRules(a: GrammeServer, b: GrammeServer): string | undefined 
   const groups = [...one.list, ...other.list];
   const names = [...groups.map(({ name }) => name), ...one.reserved, ...other.reserved];
   const samples = [...groups.flatMap(({ prefixes }) => prefixes.map((x) => `${x}~`)), ...names.map((x) => `y{${x}}`)];
-  const isServed = (key: string) => [a, b].some(({ listChanges }) => !listChanges.move?.moves(key));
+  for (const { prefixes, passage } of [one.colocation, other.colocation])
+    for (const prefix of [...prefixes, ...(passage?.prefixes ?? [])])
+      for (let i = 0; i < SAMPLES_OF_PREFIX; i++) samples.push(`${prefix}~${i}`);
+  // A step of the colocated set goes on without a member that has voted for it.
+  const isSpared = ({ listChanges: { move, report } }: GrammeServer, key: string) =>
+    move?.isStep && move.moves(key) && hasReached(report.attempt!.step, 'voted');
+  const isServed = (key: string) =>
+    [a, b].some(({ listChanges }) => !listChanges.move?.moves(key)) && !isSpared(a, key) && !isSpared(b, key);
   return samples.find((key) => one.slotOf(key) !== other.slotOf(key) && isServed(key));
 }
