@@ -19,6 +19,7 @@ spec:
           restartPolicy: Always
           image: registry.example/gramme:0.11.0
           command: [gramme, proxy]
+          # The proxies spread over these nodes only. When the cluster grows, add the new pods to the list.
           args:
             - gramme-0.gramme-nodes:6379
             - gramme-1.gramme-nodes:6379

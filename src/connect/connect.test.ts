@@ -82,7 +82,7 @@ function host(id: string, says: Partial<Report> = {}, known: Partial<Known> = {}
     sessions: 2,
     ...says,
   };
-  return { id, report, isServing: true, silentMs: 0, unfitMs: 0, ...known };
+  return { id, report, isServing: true, silentMs: 0, unfitMs: 0, gatewayMs: 0, ...known };
 }
 
 test('a node is left by its own report, by that of a witness with a majority, or after the timeout', () => {

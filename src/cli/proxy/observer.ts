@@ -26,6 +26,7 @@ const REASONS: Record<MoveReason, string> = {
   gone: 'the node has fallen silent',
   broken: 'the connection has broken',
 };
+const SPREADING = 'clients spread over a cluster without a lead';
 
 export const nameOf = ({ address }: Host) => formatAddress(address.host, address.port);
 
@@ -35,9 +36,11 @@ export class Observer implements HealthObserver {
   hasNode = false;
   /** The node that the log has named last. */
   private host: Host | null = null;
+  /** True if the last findings had hosts over which clients spread. */
+  private isSpreading = false;
   private lacksRightsSince: number | null = null;
   private readonly health: HealthChecker;
-  private readonly party: Party;
+  readonly party: Party;
   private readonly ports: Handshakes;
   private readonly log: Log;
   private readonly warn: Warn;
@@ -50,8 +53,9 @@ export class Observer implements HealthObserver {
     this.log = log;
   }
 
-  review({ good }: Findings): void {
+  review({ good, steady }: Findings): void {
     const { health, ports } = this;
+    this.isSpreading = steady.length > 0;
     this.hasNode = good.some(({ address }) => ports.review(address));
     const refusal = health.hosts.map((host) => host.refusal).find((why) => why === 'password' || why === 'rights');
     if (refusal === undefined) this.lacksRightsSince = null;
@@ -70,7 +74,8 @@ export class Observer implements HealthObserver {
     if (old === null || reason === null) this.log.info({}, `the clients use ${nameOf(host)}`);
     else {
       this.moves[reason]++;
-      this.log.info({}, `the clients move from ${nameOf(old)} to ${nameOf(host)}, because ${REASONS[reason]}`);
+      const why = reason === 'better' && this.isSpreading ? SPREADING : REASONS[reason];
+      this.log.info({}, `the clients move from ${nameOf(old)} to ${nameOf(host)}, because ${why}`);
     }
   }
 }

@@ -11,7 +11,7 @@ import type { UpstreamConnection } from '../core/upstream-connection.ts';
 import type { HealthObserver } from '../health/health-checker.ts';
 import type { Host } from '../health/host.ts';
 
-interface Parts extends CircuitState, HealthObserver {
+interface Parts extends CircuitState, Pick<HealthObserver, 'review'> {
   readonly reader: RequestReader;
   readonly receiver: Receiver;
   readonly dialer: { stopWaiting(): void };

@@ -63,7 +63,7 @@ export class Mover {
     else if (upstream.phase === 'open' && this.move?.reason !== 'stopping')
       this.plan(
         upstream,
-        reasonToMove(circuit, upstream, findings, choice.destinationOf(findings), party.movesTogether),
+        reasonToMove(circuit, upstream, findings, choice.destinationOf(host, findings), party.movesTogether),
       );
   }
 

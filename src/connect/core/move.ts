@@ -1,7 +1,7 @@
 /**
- * A planned move, which follows a node's stop, a cut or a new lead. The program first finishes what needs the present
- * upstream connection, such as a `WATCH` and its `EXEC`. Then new requests wait, and the upstream connection ends when
- * it has all its replies. So no request is in doubt.
+ * A planned move, which follows a node's stop, a cut, a new lead or the spreading of clients. The program first
+ * finishes what needs the present upstream connection, such as a `WATCH` and its `EXEC`. Then new requests wait, and
+ * the upstream connection ends when it has all its replies. So no request is in doubt.
  */
 
 import type { Findings } from '../health/health-checker.ts';

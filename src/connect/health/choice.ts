@@ -2,6 +2,9 @@
  * Chooses the node for each upstream connection of a circuit, and decides when to give up.
  *
  * Circuits come in *parties* that use one node: a client of `connect` with its duplicates, or all clients of a proxy.
+ * A party belongs at the preferred node. A cluster without a lead has none, and its parties spread: each has its own
+ * order of the hosts, and moves to an earlier host of that order once the host is steady. Only a failure or a stop
+ * sends it to a later host, so it does not wander.
  */
 
 import type { Ports } from '../wire/ports.ts';
@@ -63,16 +66,17 @@ export class Choice {
   choose(wished: Host | undefined): Host | null {
     const { health, party } = this;
     if (health.hosts.length === 1) return health.hosts[0];
-    const { preferred, good } = health.findings;
+    const { preferred, good, steady } = health.findings;
+    const better = preferred ?? this.earlierThan(party.host, steady);
     // Two hosts may lead to one node.
     const ofParty = party.host?.id === preferred?.id ? party.host : null;
-    const known = [wished, ofParty, preferred, party.host].find(
+    const known = [wished, ofParty, better, party.host].find(
       (host) => host && good.includes(host) && !this.isShunned(host),
     );
     const host = known ?? this.survey(good);
     if (host === null || (host.isInQuestion && host.silentMs < SILENT_MS)) return null;
     const isPartyHost = party.movesTogether && party.host !== null && good.includes(party.host);
-    if (!isPartyHost || host === preferred) party.host = host;
+    if (!isPartyHost || host === better) party.host = host;
     return host;
   }
 
@@ -84,16 +88,29 @@ export class Choice {
     const waitMs = answering.length > 0 ? SURVEY_MS : BLIND_MS;
     const isAwaited = (host: Host) => host.isPending && (answering.length === 0 || host.silentMs < SILENT_MS);
     if (hosts.some(isAwaited) && ports.now() - health.alarmedAt < waitMs) return null;
-    const welcome = good.filter((host) => !this.isShunned(host));
-    if (welcome.length > 0) return welcome[Math.floor(ports.random() * welcome.length)];
+    const welcome = this.firstOf(good);
+    if (welcome !== undefined) return welcome;
     const rest = good.length > 0 ? good : answering.length > 0 ? answering : hosts;
     return rest[this.attempts % rest.length];
   }
 
-  /** Returns the host at which the circuit belongs if it is free to move, or undefined for any. */
-  destinationOf({ preferred, good }: Findings): Host | undefined {
+  /** Returns the one of these hosts that comes first in the party's order and is not shunned. */
+  private firstOf(hosts: readonly Host[]): Host | undefined {
+    return this.health.orderOf(this.party).find((host) => hosts.includes(host) && !this.isShunned(host));
+  }
+
+  /** Returns the party's first steady host, if it comes before the present one. */
+  private earlierThan(present: Host | null, steady: readonly Host[]): Host | undefined {
+    if (present === null || steady.length === 0) return undefined;
+    const [order, first] = [this.health.orderOf(this.party), this.firstOf(steady)];
+    return first !== undefined && order.indexOf(first) < order.indexOf(present) ? first : undefined;
+  }
+
+  /** Returns the host at which a circuit at `present` belongs if it is free to move, or undefined for any. */
+  destinationOf(present: Host, { preferred, good, steady }: Findings): Host | undefined {
     const { host, movesTogether } = this.party;
-    const destination = preferred ?? (movesTogether && host !== null && good.includes(host) ? host : undefined);
+    const common = movesTogether && host !== null && good.includes(host) ? host : undefined;
+    const destination = preferred ?? this.earlierThan(common ?? present, steady) ?? common;
     return destination === undefined || this.isShunned(destination) ? undefined : destination;
   }
 

@@ -4,15 +4,18 @@
  * While all is well, it probes only the hosts in use and the lead, which is normally one socket. A late or bad report
  * raises an *alarm*. The health checker then probes further hosts as observers, until all has been well for
  * `CALM_MS`. A host without a probe is judged by what the other nodes say of it.
+ *
+ * In a cluster without a lead, it also probes the hosts that a party would rather use (`choice.ts`). These raise no
+ * alarm, because a list of hosts may name nodes that do not exist yet.
  */
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports, Timer } from '../wire/ports.ts';
 import { Host, type HostListener } from './host.ts';
-import { type Health, healthOf, isGood, preferredId, preferredOf } from './host-health.ts';
+import { type Health, healthOf, isGood, isLeadless, preferredId, preferredOf, STEADY_MS } from './host-health.ts';
 
 /** The interval between two requests on a probe, in ms. */
 const PROBE_MS = 200;
-/** A host gets a new probe this many ms after the last one has failed. */
+/** During an alarm a host gets a new probe this many ms after the last one has failed, and otherwise after `CALM_MS`. */
 const REPROBE_MS = 500;
 const CALM_MS = 2000;
 /**
@@ -27,12 +30,21 @@ export interface Findings {
   readonly preferred: Host | undefined;
   /** The hosts to which new upstream connections may go. */
   readonly good: readonly Host[];
+  /** The good hosts over which the parties spread. There are none while a node is preferred. */
+  readonly steady: readonly Host[];
   healthOf(host: Host, silenceMs: number): Health;
 }
 
 export interface HealthObserver {
+  /** The party on whose behalf it observes. */
+  readonly party: object;
   /** Called whenever the health of a host may have changed. */
   review(findings: Findings): void;
+}
+
+function shuffled<T>(list: readonly T[], ports: Ports): T[] {
+  const drawn = list.map((item) => ({ item, lot: ports.random() }));
+  return drawn.sort((a, b) => a.lot - b.lot).map(({ item }) => item);
 }
 
 export class HealthChecker implements HostListener {
@@ -52,11 +64,13 @@ export class HealthChecker implements HostListener {
   private caughtUpAt = 0;
   private afterCatchUp: (() => void)[] = [];
   private readonly observers = new Set<HealthObserver>();
+  private readonly orders = new WeakMap<object, readonly Host[]>();
+  /** The number of orders that have been drawn. */
+  private draws = 0;
   private readonly ports: Ports;
 
   constructor(addresses: readonly Address[], ports: Ports, login: Login | null) {
-    const drawn = addresses.map((address) => ({ address, lot: ports.random() })).sort((a, b) => a.lot - b.lot);
-    this.hosts = drawn.map(({ address }) => new Host(address, ports, this));
+    this.hosts = shuffled(addresses, ports).map((address) => new Host(address, ports, this));
     this.ports = ports;
     this.login = login;
   }
@@ -108,12 +122,28 @@ export class HealthChecker implements HostListener {
     this.login = this.offered ?? this.login;
   }
 
+  /**
+   * Returns the hosts in the order in which a party wants them, which is drawn once. The first places go round, so
+   * that the parties of one process spread evenly. The rest is random, so that those of a failed node spread too.
+   */
+  orderOf(party: object): readonly Host[] {
+    let order = this.orders.get(party);
+    if (order === undefined) {
+      const at = this.draws++ % this.hosts.length;
+      order = [this.hosts[at], ...shuffled(this.hosts.toSpliced(at, 1), this.ports)];
+      this.orders.set(party, order);
+    }
+    return order;
+  }
+
   get findings(): Findings {
     const { hosts } = this;
+    const good = hosts.filter((host) => isGood(hosts, host));
     const known = new Map<Host, { silenceMs: number; health: Health }>();
     return {
       preferred: preferredOf(hosts),
-      good: hosts.filter((host) => isGood(hosts, host)),
+      good,
+      steady: isLeadless(hosts) ? good.filter((host) => host.gatewayMs >= STEADY_MS) : [],
       healthOf(host, silenceMs) {
         if (known.get(host)?.silenceMs !== silenceMs)
           known.set(host, { silenceMs, health: healthOf(hosts, host, silenceMs) });
@@ -190,12 +220,25 @@ export class HealthChecker implements HostListener {
     return [...ranked].slice(0, Math.max(ALARM_PROBES, kept.length + others));
   }
 
+  /** Returns the first good host of each party's order and all hosts before it, unless a node is preferred. */
+  private soughtHosts(): Host[] {
+    const { hosts } = this;
+    if (!isLeadless(hosts)) return [];
+    const good = hosts.filter((host) => isGood(hosts, host));
+    const parties = new Set(this.observers.values().map(({ party }) => party));
+    return [...parties].flatMap((party) => {
+      const order = this.orderOf(party);
+      return order.slice(0, order.findIndex((host) => good.includes(host)) + 1);
+    });
+  }
+
   private arrangeProbes(): void {
     if (!this.isOn) return;
-    this.wanted = this.wantedHosts();
+    this.wanted = [...new Set(this.wantedHosts().concat(this.soughtHosts()))];
+    const pauseMs = this.isAlarmed ? REPROBE_MS : CALM_MS;
     for (const host of this.hosts) {
       if (!this.wanted.includes(host)) host.stopProbe();
-      else if (!host.isProbed && this.ports.now() - host.failedAt >= REPROBE_MS) host.startProbe();
+      else if (!host.isProbed && this.ports.now() - host.failedAt >= pauseMs) host.startProbe();
     }
   }
 }

@@ -37,12 +37,19 @@ export interface Known {
   readonly silentMs: number;
   /** For how long the host has reported that it is not fit, in ms. */
   readonly unfitMs: number;
+  /** For how long the host has been a gateway (`isGateway`) without a break, in ms. */
+  readonly gatewayMs: number;
 }
 
 /** A host is *silent* when it has owed an answer for this many ms. */
 export const SILENT_MS = 400;
 /** Clients leave a node that has been unable to serve or write for this many ms, if another node can. */
 const UNFIT_MS = 2000;
+/**
+ * Clients leave a node that is well only for one that has been a gateway for this many ms. A failover of the lead, in
+ * which the nodes briefly prefer none, ends long before that.
+ */
+export const STEADY_MS = 10_000;
 
 /**
  * - `well`: the upstream connection may stay.
@@ -53,6 +60,12 @@ const UNFIT_MS = 2000;
 export type Health = 'well' | 'stopping' | 'unwell' | 'gone';
 
 export const answers = (host: Known) => host.isServing && host.silentMs < SILENT_MS;
+
+/** Returns true if the host is a *gateway*: a fit member of a cluster that prefers no node for its clients. */
+export function isGateway(host: Known): boolean {
+  const { report } = host;
+  return answers(host) && report?.preferred === '' && report.isFit && report.hasMajority;
+}
 
 /** Returns the reports of all nodes that answer and reach a majority, one for each node. */
 function observers(hosts: readonly Known[]): Report[] {
@@ -89,6 +102,12 @@ export function preferredOf<T extends Known>(hosts: readonly T[]): T | undefined
 export function preferredId(hosts: readonly Known[]): string {
   const votes = observers(hosts).map((observer) => observer.preferred);
   return votes.find((id) => 2 * votes.filter((other) => other === id).length > votes.length) ?? '';
+}
+
+/** Returns true if there is an observer, and no observer prefers a node. Clients then spread over the hosts. */
+export function isLeadless(hosts: readonly Known[]): boolean {
+  const reports = observers(hosts);
+  return reports.length > 0 && reports.every(({ preferred }) => preferred === '');
 }
 
 /** @param silenceTimeout the ms after which a silent host counts as gone, unless an observer says that it is busy */

@@ -2,7 +2,7 @@
 import type { Login } from '../wire/login.ts';
 import type { Address, Ports } from '../wire/ports.ts';
 import { Dials } from './dials.ts';
-import type { Known, Report } from './host-health.ts';
+import { isGateway, type Known, type Report } from './host-health.ts';
 import { Probe, type ProbeListener, type Refusal } from './probe.ts';
 
 /** A probe that has owed its answer for this many ms is replaced, since the host may have started anew. */
@@ -33,6 +33,7 @@ export class Host implements Known, ProbeListener {
   isServing = false;
   silentMs = 0;
   unfitMs = 0;
+  gatewayMs = 0;
   /** True if the node has last reported that it offers no session while it lacks a majority. It outlasts the probe. */
   hasSuspendedSessions = false;
   /** The number of upstream connections to this host. */
@@ -146,6 +147,7 @@ export class Host implements Known, ProbeListener {
     }
     if (this.hasHeard) this.silentMs = 0;
     this.hasHeard = false;
+    this.gatewayMs = isGateway(this) ? this.gatewayMs + elapsedMs : 0;
     if (probe !== null && this.owedMs >= DEAD_PROBE_MS) this.replace(probe);
   }
 
@@ -176,6 +178,6 @@ export class Host implements Known, ProbeListener {
     this.probe?.close();
     this.probe = this.report = null;
     this.isServing = this.isPending = this.isInQuestion = false;
-    this.unfitMs = 0;
+    this.unfitMs = this.gatewayMs = 0;
   }
 }
