@@ -20,6 +20,16 @@ class Side {
     for (const r of rows) this.tree.add(r.pos, leafTerm(r.db, r.pos, r.contextHash, r.checksum));
   }
 
+  grow(): this {
+    for (let leaves = this.tree.beginGrowth(); leaves !== null; leaves = this.tree.beginGrowth()) {
+      leaves.filledTo = leaves.end;
+      for (const r of this.scan(leaves.first, leaves.end))
+        leaves.shift(r.pos, leafTerm(r.db, r.pos, r.contextHash, r.checksum), 1);
+      assert.ok(this.tree.endGrowth());
+    }
+    return this;
+  }
+
   scan(from: number, end: number): TreeRow[] {
     let lo = 0;
     let hi = this.rows.length;
@@ -133,6 +143,17 @@ test('a side that has lost everything: the other one names every key', () => {
   const outcome = run(new Side(rows, 0, 1024), new Side([], 0, 1024));
   assert.equal(outcome.found.length, 20_000);
   assert.ok(outcome.bytes < 100, `${outcome.bytes} bytes`);
+});
+
+test('a tree that has grown sends the same messages, and reads only the rows near a difference', () => {
+  const here = Array.from({ length: 40_000 }, (_, i) => row(i, 5, 1));
+  const there = here.map((r, i) => (i % 400 === 0 ? row(i, 5, 2) : r)).slice(1);
+  const [a, b] = [new Side(here, 0, 1024), new Side(there, 0, 1024)];
+  const [coarse, mixed, fine] = [run(a, b), run(a.grow(), b), run(a, b.grow())];
+  assert.deepEqual(coarse.found, expected(here, there));
+  for (const { found, bytes } of [mixed, fine]) assert.deepEqual([found, bytes], [coarse.found, coarse.bytes]);
+  assert.ok(coarse.scannedRows > 2 * here.length, `${coarse.scannedRows} rows`);
+  assert.ok(fine.scannedRows < 30 * fine.found.length, `${fine.scannedRows} rows`);
 });
 
 test('malformed messages are refused', () => {

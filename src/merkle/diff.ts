@@ -10,15 +10,16 @@
  * - `sums`: for each subrange that differs, the response has its sums, or the list of its keys if these are few.
  * - `list`: the receiver compares the list with its own rows of that range, and repairs the differences.
  *
- * Sums of ranges finer than a leaf of the tree are computed from rows. So a partition with a million keys, or with all
- * its keys in one slot, needs as little traffic as one with a thousand.
+ * Sums of ranges finer than the tree are computed from rows. So the messages do not depend on how far either side's
+ * tree has grown, and a partition with a million keys in one slot needs as little traffic as one with a thousand.
  *
  * `diff.test` measures the cost for 1,000 differing keys out of 1,000,000:
  *
  * - With 1024 partitions it is 0.33 MB and 3 round trips. Each root takes 15 bytes. About 640 partitions differ, by 1.6
  *   keys each. Each of them sends 16 sums of 7 bytes, and then 16 more sums and a list of about 4 keys for every key
  *   that differs.
- * - With all keys in one partition or slot it is 0.28 MB and 7 round trips, and rows are read up to four times.
+ * - With all keys in one partition or slot it is 0.28 MB and 7 round trips. A tree that has not grown yet reads
+ *   all rows up to four times for that, and one that has grown reads only those of the leaves that differ.
  *
  * The budget is 1 % of all data plus ten times the data that differs. That is 0.64 MB if a key has only a name of 16
  * bytes and its hashes, and 2.6 MB with values of 100 bytes. A fan-out of 4 would save a third of the bytes for twice

@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import * as fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { addHash } from '../base/hash.ts';
+import { LEAF_KEYS } from './leaves.ts';
 import { leafTerm, MerkleTree, partitionRange, TREE_BUCKETS, TREE_FANOUT } from './tree.ts';
 
 const PARTITIONS = 1024;
@@ -58,6 +59,26 @@ test('sums and counts of every range are those of the keys in it, in whatever or
       assert.equal(tree.count(), terms.size);
     }),
   );
+});
+
+test('a tree takes only leaves that add up to their bucket, and drops them when the bucket shrinks', () => {
+  const crowded: MerkleTree[] = [];
+  const tree = new MerkleTree(PARTITION, PARTITIONS, (which) => crowded.push(which));
+  const leafSpan = span / TREE_BUCKETS / 256;
+  const keys = Array.from({ length: TREE_FANOUT * LEAF_KEYS.value + 1 }, (_, i) => first + (i % 256) * leafSpan);
+  for (const pos of keys) tree.add(pos, 1);
+  assert.deepEqual(crowded, [tree]);
+  const grow = (positions: number[]) => {
+    const leaves = tree.beginGrowth()!;
+    leaves.filledTo = leaves.end;
+    for (const pos of positions) leaves.shift(pos, 1, 1);
+    return [tree.endGrowth(), tree.range(first, leafSpan)];
+  };
+  assert.deepEqual(grow(keys.slice(1)), [false, null]);
+  assert.deepEqual(grow(keys), [true, { sum: 9, count: 9 }]);
+  assert.equal(tree.beginGrowth(), null);
+  for (const pos of keys.slice(256)) tree.remove(pos, 1);
+  assert.equal(tree.range(first, leafSpan), null);
 });
 
 test('terms are spread over all 52 bits by every input alone', () => {

@@ -1,7 +1,7 @@
 /**
  * The Merkle tree of one partition (Dynamo paper, 4.7), which every write updates in place.
  *
- * Each leaf, or *bucket*, covers an equal range of the partition's ring positions (`ring/position`), so the keys of a
+ * Each *bucket* of the tree covers an equal range of the partition's ring positions (`ring/position`), so the keys of a
  * bucket are consecutive rows on disk. A bucket's value is the sum of one hash for each key, the key's *term*. A sum
  * does not depend on order, and a term can be subtracted again. A term is computed from the key's position, the hash of
  * its context and the checksum of its state, so it identifies versions rather than values.
@@ -12,15 +12,20 @@
  *
  * TREE_FANOUT and TREE_DEPTH are chosen for 1024 partitions with a few thousand keys each: 256 buckets take 3 KiB for
  * each partition, and hold a few keys each. The header of `diff` gives the cost of an exchange.
+ *
+ * A hash tag or a key group can put millions of keys into the 16 buckets of one slot. The tree therefore *grows*: a
+ * crowded bucket is divided into `Leaves`, so that an exchange reads few rows for each key that differs. Each node does
+ * so by itself, because no sum depends on it.
  */
 import { assert } from '../base/assert.ts';
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { addHash, subtractHash } from '../base/hash.ts';
 import { POSITIONS } from '../ring/position.ts';
+import { Leaves, wantedLeaves } from './leaves.ts';
 
 /** Number of children of an inner node, and of subranges into which `diff` splits any range. */
 export const TREE_FANOUT = 16;
-/** Levels below the root that are kept in memory. */
+/** Levels from the root down to the buckets. */
 export const TREE_DEPTH = 2;
 /** Buckets of one tree. */
 export const TREE_BUCKETS = TREE_FANOUT ** TREE_DEPTH;
@@ -71,8 +76,15 @@ export class MerkleTree {
   private readonly topSums = new Float64Array(TREE_FANOUT);
   private readonly topCounts = new Float64Array(TREE_FANOUT);
   private dirty = 0;
+  /** The leaves of the buckets that have been divided, by bucket. Null until the first one is. */
+  private divided: Map<number, Leaves> | null = null;
+  /** The leaves that are being filled (`beginGrowth`), or null. */
+  private growing: Leaves | null = null;
+  private readonly onCrowded: (tree: MerkleTree) => void;
 
-  constructor(partition: number, partitions: number) {
+  /** @param onCrowded is called when keys come or go in a bucket that needs more leaves */
+  constructor(partition: number, partitions: number, onCrowded: (tree: MerkleTree) => void = () => {}) {
+    this.onCrowded = onCrowded;
     this.partition = partition;
     const { first, span } = partitionRange(partition, partitions);
     this.first = first;
@@ -95,6 +107,14 @@ export class MerkleTree {
     this.sums[b] = added ? addHash(this.sums[b], term) : subtractHash(this.sums[b], term);
     this.counts[b] += added ? 1 : -1;
     this.dirty |= 1 << Math.floor(b / TREE_FANOUT);
+    this.shiftLeaves(b, pos, added ? term : subtractHash(0, term), added ? 1 : -1);
+    if (!added && this.divided?.get(b)?.areTooManyFor(this.counts[b])) this.divided.delete(b);
+    if (this.isCrowded(b)) this.onCrowded(this);
+  }
+
+  private shiftLeaves(b: number, pos: number, sum: number, count: number): void {
+    this.divided?.get(b)?.shift(pos, sum, count);
+    this.growing?.shift(pos, sum, count);
   }
 
   /** Adds a key that was not there. */
@@ -115,14 +135,44 @@ export class MerkleTree {
     const b = this.bucketOf(pos);
     sums[b] = addHash(subtractHash(sums[b], oldTerm), newTerm);
     this.dirty |= 1 << Math.floor(b / TREE_FANOUT);
+    if (this.divided !== null) this.shiftLeaves(b, pos, subtractHash(newTerm, oldTerm), 0);
   }
 
   clear(): void {
     this.sums = null;
     this.counts = null;
+    this.divided = this.growing = null;
     this.topSums.fill(0);
     this.topCounts.fill(0);
     this.dirty = 0;
+  }
+
+  private isCrowded(b: number): boolean {
+    return wantedLeaves(this.counts?.[b] ?? 0) > (this.divided?.get(b)?.length ?? 0);
+  }
+
+  /**
+   * Returns new leaves for a crowded bucket, or null if there is none. The caller fills them with the bucket's keys,
+   * while the tree goes on changing, and then calls `endGrowth`.
+   */
+  beginGrowth(): Leaves | null {
+    const b = this.counts?.findIndex((_, at) => this.isCrowded(at)) ?? -1;
+    if (b < 0) return null;
+    this.divided ??= new Map();
+    this.growing = new Leaves(this.first + b * this.bucketSpan, this.bucketSpan, wantedLeaves(this.counts![b]));
+    return this.growing;
+  }
+
+  /** Puts the new leaves to use and returns true, if they add up to their bucket. Otherwise they are discarded. */
+  endGrowth(): boolean {
+    const leaves = this.growing;
+    this.growing = null;
+    if (leaves === null) return false;
+    const b = this.bucketOf(leaves.first);
+    const { sum, count } = leaves.range(leaves.first, this.bucketSpan)!;
+    if (!leaves.isFilled || sum !== this.sums![b] || count !== this.counts![b]) return false;
+    this.divided!.set(b, leaves);
+    return true;
   }
 
   private refresh(): void {
@@ -154,11 +204,11 @@ export class MerkleTree {
   }
 
   /**
-   * Returns the sum and the number of keys of a range, which must be the partition, one of its TREE_FANOUT parts, or a
-   * bucket. Returns null for a finer range, whose sum must be computed from rows.
+   * Returns the sum and the number of keys of a range, which must be one of TREE_FANOUT^n equal parts of the
+   * partition. Returns null for a range that is finer than the tree, whose sum must be computed from rows.
    */
   range(from: number, span: number): { sum: number; count: number } | null {
-    if (span < this.bucketSpan) return null;
+    if (span < this.bucketSpan) return this.divided?.get(this.bucketOf(from))?.range(from, span) ?? null;
     assert(this.holds(from) && (from - this.first) % span === 0, 'a range is one of the equal parts of its partition');
     if (span === this.span) return { sum: this.root(), count: this.count() };
     const b = this.bucketOf(from);

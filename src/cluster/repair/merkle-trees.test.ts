@@ -5,10 +5,11 @@
  */
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
-import { positionOf, slotOfPosition } from '../../ring/position.ts';
+import { addHash } from '../../base/hash.ts';
+import { leafTerm, MerkleTree, partitionRange, TREE_BUCKETS } from '../../merkle/tree.ts';
+import { firstPositionOfSlot, positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { scaled, scaledTest, test } from '../../sim/effort.ts';
+import { scaled, scaledTest, seeds, test } from '../../sim/effort.ts';
 import { withLimits } from '../../sim/faults/limits.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
@@ -31,8 +32,10 @@ class Node {
   readMs = 0;
   private readonly engine: MemoryEngine;
   private readonly time: VirtualTime;
+  private readonly names: readonly string[];
 
-  private constructor(store: Store, engine: MemoryEngine, time: VirtualTime) {
+  private constructor(store: Store, engine: MemoryEngine, time: VirtualTime, names: readonly string[]) {
+    this.names = names;
     this.store = store;
     this.engine = engine;
     this.time = time;
@@ -54,7 +57,7 @@ class Node {
     this.trees.start();
   }
 
-  static async open(time: VirtualTime): Promise<Node> {
+  static async open(time: VirtualTime, names = NAMES): Promise<Node> {
     const engine = new MemoryEngine();
     const opening = startStore({
       engine,
@@ -68,7 +71,7 @@ class Node {
       sync: 'everysec',
       sole: false,
     });
-    return new Node(await time.during(opening), engine, time);
+    return new Node(await time.during(opening), engine, time, names);
   }
 
   async step(op: Op): Promise<void> {
@@ -92,7 +95,7 @@ class Node {
   private apply({ what, key, n }: Op): void {
     const { keys, keyCache } = this.store;
     const db = keys.databases[n % 2];
-    const name = NAMES[key];
+    const name = this.names[key];
     const slot = slotOf(name);
     if (what === 'flush') keys.wholeDatabases.flush(db);
     else if (what === 'object') keys.objectOf(db, name, slot);
@@ -252,3 +255,72 @@ test("the flush of one database visits another one's keys partition by partition
   assert.deepEqual([visitsAtAdds[0], visitsAtAdds.length], [first.size, NAMES.length]);
   await node.check();
 });
+
+/** With these limits a few hundred keys of one slot are a large set. */
+const SMALL_STEPS = {
+  'merkle-leaf-keys': 1,
+  'merkle-step-rows': 8,
+  'large-shard-keys': 16,
+  'key-order-step-names': 4,
+  'range-page-rows': 16,
+};
+const TAGGED = Array.from({ length: 200 }, (_, i) => `{x}${i}`);
+const TAGGED_PARTITION = Math.floor(slotOf('{x}') / (16_384 / PARTITIONS));
+
+/** Lets every step of the trees' work wait for a ms, and returns a function that counts those waits. */
+function slowDown({ store }: Node, time: VirtualTime): () => number {
+  let turns = 0;
+  store.scheduler.tasks.trees.mustYield = () => true;
+  store.scheduler.tasks.trees.turn = () => time.sleep(1).then(() => void turns++);
+  return () => turns;
+}
+
+scaledTest('a tree is built and grows while its keys are written, packed and evicted, and its leaves are exact', () =>
+  withLimits(SMALL_STEPS, async () => {
+    for (const seed of seeds(2, 4)) {
+      const [time, random, p] = [new VirtualTime(), new SeededRandom(seed), TAGGED_PARTITION];
+      const node = await Node.open(time, TAGGED);
+      for (let key = 0; key < TAGGED.length; key++) await node.step({ what: 'set', key, n: key % 2 });
+      slowDown(node, time);
+      node.readMs = 2;
+      node.trees.rebuild();
+      const kinds: Op['what'][] = ['set', 'set', 'set', 'object', 'del', 'refresh', 'pack'];
+      for (let i = 0; i < 1200; i++, await time.advance(1)) {
+        const rare = seed % 2 === 0 ? 'evict' : 'pack';
+        const what = i % 100 === 50 ? 'fold' : i % 100 === 51 ? rare : kinds[random.int(kinds.length)];
+        await node.step({ what, key: random.int(TAGGED.length), n: random.int(10) });
+      }
+      const tree = node.trees.tree(p);
+      const [span, slot] = [tree.span / TREE_BUCKETS / 256, slotOf('{x}')];
+      // Only an eviction during the read of a page can make a growth fail, which is then repeated.
+      if (seed % 2 === 0) await time.advance(10_000);
+      assert.notEqual(tree.range(firstPositionOfSlot(slot), span), null, `seed ${seed}`);
+      for (let key = 0; key < TAGGED.length; key += 3) await node.step({ what: 'set', key, n: 5 });
+      await node.check();
+      for (let from = firstPositionOfSlot(slot); from < firstPositionOfSlot(slot + 1); from += span) {
+        const rows = await time.during(node.trees.scan(p, from, from + span));
+        const sum = rows.reduce((all, x) => addHash(all, leafTerm(x.db, x.pos, x.contextHash, x.checksum)), 0);
+        assert.deepEqual(tree.range(from, span), { sum, count: rows.length }, `seed ${seed}`);
+      }
+    }
+  }),
+);
+
+test('a scan of a large shard sorts and lists its keys in many time slices, and misses none that is repacked', () =>
+  withLimits({ ...SMALL_STEPS, 'merkle-leaf-keys': 128 }, async () => {
+    const time = new VirtualTime();
+    const node = await Node.open(time, TAGGED);
+    for (let key = 0; key < TAGGED.length; key++) await node.step({ what: 'set', key, n: 2 });
+    await time.advance(1000);
+    const turns = slowDown(node, time);
+    const { first, span } = node.trees.tree(TAGGED_PARTITION);
+    const scan = () => node.trees.scan(TAGGED_PARTITION, first, first + span);
+    const sorting = scan();
+    for (let key = 0; key < 20; key++, await time.advance(1))
+      await node.step({ what: key === 10 ? 'pack' : 'object', key, n: 0 });
+    assert.deepEqual((await time.during(sorting)).map(({ key }) => key).sort(), TAGGED.toSorted());
+    const withSort = turns();
+    await time.during(scan());
+    const withoutSort = turns() - withSort;
+    assert.ok(withoutSort >= TAGGED.length / 16 && withSort >= withoutSort + TAGGED.length / 4, `${withSort} turns`);
+  }));

@@ -6,6 +6,7 @@
  * writes to a hot key share one computation. Each key is counted exactly once: by its object or packed record while it
  * is in memory, and otherwise by its row on disk. After a start the trees are built in the background, and a partition
  * takes part in no exchange until its tree is complete. The trees that somebody waits for are built first (`hurry`).
+ * A tree with a crowded bucket grows in the background too, and stays in use meanwhile.
  */
 
 import type { Scheduler } from '../../background/scheduler.ts';
@@ -18,6 +19,7 @@ import { Entry, hashEntry } from '../../crdt/core/entry.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { summaryOf } from '../../crdt/state/encoding.ts';
 import type { TreeRow } from '../../merkle/diff.ts';
+import type { Leaves } from '../../merkle/leaves.ts';
 import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
 import type { Timer, Timers } from '../../ports/clock.ts';
 import type { Engine, KeyRow } from '../../ports/engine.ts';
@@ -46,6 +48,10 @@ const LOOK_MS = 50;
 const LAZY_OBJECTS = tunable('merkle-deferred-keys', 1_000_000, 2);
 /** Up to this many changed keys are rehashed at once, because deferring so little work or slicing it gains nothing. */
 const FEW_OBJECTS = tunable('merkle-few-keys', 128, 1);
+/** The number of keys that scans list between two chances to yield to clients. A shard with no more is one step. */
+const STEP_ROWS = tunable('merkle-step-rows', 1024, 1);
+/** After a growth has failed, no tree grows for this many intervals of `LOOK_MS`. */
+const GROWTH_PAUSE_LOOKS = 100;
 /** The hashes of a longer row are taken from its header, because decoding and hashing the value would take long. */
 const LONG_ROW_BYTES = 64 * 1024;
 
@@ -77,7 +83,13 @@ export class MerkleTrees {
   private readonly scheduler: Scheduler;
   private readonly task: Task;
   private isRefreshing = false;
-  /** The number of callers that are waiting in `refreshAll`. */
+  /** The trees that may have a crowded bucket, in the order in which they grow. */
+  private readonly crowded = new Set<MerkleTree>();
+  private isGrowing = false;
+  private looksUntilGrowth = 0;
+  /** The number of keys that scans have listed since their last chance to yield. */
+  private scannedRows = 0;
+  /** The number of callers that are waiting in `refreshAll` or `scan`. */
   private waiters = 0;
   private timer: Timer | null = null;
   private isStopped = false;
@@ -108,7 +120,8 @@ export class MerkleTrees {
     const isUrgent = () => this.waiters > 0 || this.awaited.size > 0 || LAZY_OBJECTS.isExceededBy(this.pendingTerms);
     this.task.backlog = () => (isUrgent() ? 1 : CATCHING_UP);
     const q = this.keys.partitions;
-    for (let p = 0; p < q; p++) this.trees.push(new MerkleTree(p, q));
+    const onCrowded = (tree: MerkleTree) => this.crowded.add(tree);
+    for (let p = 0; p < q; p++) this.trees.push(new MerkleTree(p, q, onCrowded));
     this.built = new Uint8Array(q);
     this.hasOldFlags = new Uint8Array(q);
     this.keys.dirtyLists.stale = [];
@@ -119,7 +132,10 @@ export class MerkleTrees {
   }
 
   start(): void {
-    this.timer = this.timers.every(LOOK_MS, () => void this.refreshInBackground());
+    this.timer = this.timers.every(LOOK_MS, () => {
+      void this.refreshInBackground();
+      if (this.crowded.size > 0 && !this.isGrowing && --this.looksUntilGrowth < 0) void this.growAll();
+    });
     void this.build();
   }
 
@@ -401,23 +417,35 @@ export class MerkleTrees {
       if (!shard.complete) await this.buildFromRows(db, p, first, end, run);
       if (run !== this.builds) return;
       if (shard.size === 0) continue;
-      for (const o of shard.objects.values()) {
-        if (o.flags & IN_TREE) continue;
-        o.flags |= STALE;
-        this.update(o);
-      }
-      const { packed } = this.keys;
-      for (const a of shard.records.values()) {
-        const flags = packed.flags(a);
-        if (flags & IN_TREE) continue;
-        packed.setFlags(a, flags | STALE);
-        this.updateRecord(a);
-      }
+      [this.buildingPartition, this.buildingDb, this.builtTo] = [p, db.index, end];
+      // A walk that yields may skip keys. The last walk does not yield, and finds nearly all keys counted.
+      if (STEP_ROWS.isExceededBy(shard.size))
+        for (const _ of this.addKeysInMemory(shard)) {
+          if (this.task.mustYield()) await this.task.turn();
+          if (this.isStopped || run !== this.builds) return;
+        }
+      for (const _ of this.addKeysInMemory(shard));
     }
     assert(this.built[p] === 0, "a partition's rows are added to its tree once");
     this.buildingPartition = -1;
     this.built[p] = 1;
     this.awaited.delete(p);
+  }
+
+  /** Adds the keys of a shard that its tree does not count yet, and yields after each. */
+  private *addKeysInMemory(shard: Shard): Generator<void> {
+    for (const o of shard.objects.values()) {
+      if (o.flags & IN_TREE) continue;
+      o.flags |= STALE;
+      yield this.update(o);
+    }
+    const { packed } = this.keys;
+    for (const a of shard.records.values()) {
+      const flags = packed.flags(a);
+      if (flags & IN_TREE) continue;
+      packed.setFlags(a, flags | STALE);
+      yield this.updateRecord(a);
+    }
   }
 
   private async buildFromRows(db: Database, p: number, first: number, end: number, run: number): Promise<void> {
@@ -461,6 +489,62 @@ export class MerkleTrees {
     }
   }
 
+  // ------------------------------------------------------------------ growing
+
+  /** Gives more leaves to the crowded buckets of all trees that are built. */
+  private async growAll(): Promise<void> {
+    this.isGrowing = true;
+    for (const tree of this.crowded) {
+      if (!this.isReady(tree.partition)) continue;
+      this.crowded.delete(tree);
+      const leaves = tree.beginGrowth();
+      if (leaves === null) continue;
+      await this.fill(tree.partition, leaves).catch((error) =>
+        this.log.debug({ error: String(error) }, 'the growth of a Merkle tree was interrupted and will be retried'),
+      );
+      this.crowded.add(tree);
+      if (tree.endGrowth()) continue;
+      this.looksUntilGrowth = GROWTH_PAUSE_LOOKS;
+      break;
+    }
+    this.isGrowing = false;
+  }
+
+  /**
+   * Adds the keys of a bucket to its new leaves, each with the term by which the tree counts it. A key that is written
+   * and unloaded during the read of its page may be miscounted. The leaves then do not add up, and the tree rejects them.
+   */
+  private async fill(p: number, leaves: Leaves): Promise<void> {
+    while (!leaves.isFilled && !this.isStopped && this.isReady(p)) {
+      const [from, databases] = [leaves.filledTo, this.databasesWith(p)];
+      const pages: TreeRow[][] = [];
+      let to = leaves.end;
+      for (const db of databases) to = await this.pageEnd(db, p, from, to, () => this.task.turn());
+      for (const db of databases) {
+        const { rows, next } = db.shards[p].complete ? { rows: [], next: to } : await this.readInTurn(db, from, to);
+        pages.push(rows);
+        to = next;
+      }
+      leaves.filledTo = to;
+      for (const [i, { shards }] of databases.entries()) {
+        for (const { db, pos, key, contextHash, checksum } of pages[i])
+          if (contextHash !== 0 && !shards[p].has(key)) leaves.shift(pos, leafTerm(db, pos, contextHash, checksum), 1);
+        for (const key of shards[p].inOrder().between(from, to)) this.addToLeaves(shards[p], key, leaves);
+      }
+      this.scannedRows = STEP_ROWS.value;
+    }
+  }
+
+  /** Adds a key to the leaves, if it is in memory and the tree counts it. */
+  private addToLeaves(shard: Shard, key: string, leaves: Leaves): void {
+    const { packed } = this.keys;
+    const a = shard.recordOf(key);
+    if (a === NOT_PACKED) {
+      const o = shard.objects.get(key);
+      if (o !== undefined && o.flags & IN_TREE) leaves.shift(positionOf(o.slot, key), o.term, 1);
+    } else if (packed.flags(a) & IN_TREE) leaves.shift(positionOf(packed.slot(a), key), packed.term(a), 1);
+  }
+
   // ------------------------------------------------------------------ scanning
 
   /** Returns the names of a partition's keys in one database, in memory or on disk, including tombstones. */
@@ -479,20 +563,54 @@ export class MerkleTrees {
   async scan(p: number, first: number, end: number): Promise<TreeRow[]> {
     await this.refreshAll();
     const rows: TreeRow[] = [];
-    for (const db of this.keys.databases) {
-      const shard = db.shards[p];
+    for (const db of this.databasesWith(p))
       for (let from = first; from < end;) {
-        const { rows: page, next } = shard.complete ? { rows: [], next: end } : await this.readInTurn(db, from, end);
+        const to = await this.pageEnd(db, p, from, end, () => this.urgentTurn());
+        const [shard, before] = [db.shards[p], rows.length];
+        const { rows: page, next } = shard.complete ? { rows: [], next: to } : await this.readInTurn(db, from, to);
         for (const row of page) if (!shard.has(row.key)) rows.push(row);
         // The keys in memory are listed with their page, because they may be unloaded before the next page is read.
         if (shard.size > 0) for (const name of shard.inPlaces(from, next)) rows.push(this.rowOf(db, shard, name));
+        this.scannedRows += 1 + rows.length - before;
         from = next;
       }
-    }
     const hidden = this.hiddenMove();
     return rows
       .filter(({ key, contextHash }) => contextHash !== 0 && !hidden?.moves(key))
       .sort((a, b) => a.pos - b.pos);
+  }
+
+  /** Returns the databases that may have keys in a partition. */
+  private databasesWith(p: number): Database[] {
+    return this.keys.databases.filter(({ shards }) => !shards[p].complete || shards[p].size > 0);
+  }
+
+  /**
+   * Returns the end of the next page of a range, so that the caller can list the page's keys in memory at little cost.
+   * @param turn waits for the next time slice
+   */
+  private async pageEnd(
+    db: Database,
+    p: number,
+    from: number,
+    end: number,
+    turn: () => Promise<void>,
+  ): Promise<number> {
+    if (STEP_ROWS.isReachedBy(this.scannedRows)) {
+      this.scannedRows = 0;
+      if (this.task.mustYield()) await turn();
+    }
+    while (db.shards[p].sortStep()) if (this.task.mustYield()) await turn();
+    const shard = db.shards[p];
+    return STEP_ROWS.isExceededBy(shard.size) ? shard.inOrder().endAfter(from, end, STEP_ROWS.value) : end;
+  }
+
+  /** Waits for the next time slice without a rest before it, since clients may be waiting for the caller. */
+  private async urgentTurn(): Promise<void> {
+    this.waiters++;
+    this.task.endRest();
+    await this.task.turn();
+    this.waiters--;
   }
 
   /**

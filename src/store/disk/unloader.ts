@@ -324,7 +324,7 @@ export class Unloader {
     const isPacked = typeof x === 'number';
     const isOfGroup = this.keys.groups.at(isPacked ? this.keys.packed.slot(x) : x.slot) !== null;
     if (!isOfGroup && (isPacked || x.type !== NONE)) shard.hasKeysOnDiskOnly = true;
-    shard.discardOrder();
+    shard.shedOrder();
     this.evictions++;
     if (typeof x !== 'number') this.keys.residents.unload(db, x);
     else {

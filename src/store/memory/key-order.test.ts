@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { positionOf } from '../../ring/position.ts';
 import { test } from '../../sim/effort.ts';
+import { withLimits } from '../../sim/faults/limits.ts';
 import { KeyOrder } from './key-order.ts';
 
 const placeOf = (name: string) => positionOf(7, name);
@@ -10,7 +11,7 @@ const inOrder = (names: Iterable<string>) => [...names].sort((a, b) => placeOf(a
 
 test('each name appears once and in its place, and a snapshot does not change', () => {
   const first = Array.from({ length: 100 }, (_, i) => `k${i}`);
-  const order = new KeyOrder(first, Float64Array.from(first, placeOf));
+  const order = new KeyOrder(first.values().map((name) => [name, 7] as const));
   const earliest = order.snapshot();
   const all = new Set(first);
   const longRuns = new Set();
@@ -30,3 +31,21 @@ test('each name appears once and in its place, and a snapshot does not change', 
   assert.ok(longRuns.size > 1 && longRuns.size <= 4, `${longRuns.size}`);
   assert.deepEqual(earliest.between(0, Number.POSITIVE_INFINITY), inOrder(first));
 });
+
+test('a sort in steps reads few names in each, and takes in those that come meanwhile or twice', () =>
+  withLimits({ 'key-order-step-names': 8 }, async () => {
+    const all = Array.from({ length: 300 }, (_, i) => `k${i}`);
+    let read = 0;
+    const take = (name: string) => {
+      read++;
+      return [name, 7] as const;
+    };
+    const order = new KeyOrder([...all, ...all.slice(0, 50)].values().map(take));
+    for (let steps = 1; order.step(); steps++) {
+      assert.ok(read <= 8 * steps);
+      order.add(`k${steps}`, 7);
+      order.add(all[all.push(`new${steps}`) - 1], 7);
+    }
+    assert.equal(read, 350);
+    assert.deepEqual(order.snapshot().between(0, Number.POSITIVE_INFINITY), inOrder(all));
+  }));

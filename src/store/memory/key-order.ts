@@ -6,7 +6,10 @@
  * again after every write would make a scan under load quadratic. So there are two sorted runs, as in an LSM tree: new
  * names go into a short run, which is merged into the long run when it has grown. The names of removed keys stay until
  * the shard discards the whole order.
+ *
+ * Sorting a million names takes about a second, so the work is a merge sort in steps, between which the shard may change.
  */
+import { tunable } from '../../base/tunable.ts';
 import { positionOf } from '../../ring/position.ts';
 
 /**
@@ -14,6 +17,8 @@ import { positionOf } from '../../ring/position.ts';
  * long run's length.
  */
 const SHORT_RUN_FACTOR = 8;
+/** The most names that one step sorts. */
+const STEP_NAMES = tunable('key-order-step-names', 1024, 1);
 
 /** Key names and their positions on the ring, sorted by position. A run is immutable. */
 interface Run {
@@ -66,19 +71,29 @@ export class SortedKeys {
     this.walk(first, (name, place) => place < end && names.push(name) > 0);
     return names;
   }
+
+  /** Returns the end of a range from `first` on that has about `most` names, or `end` if that comes earlier. */
+  endAfter(first: number, end: number, most: number): number {
+    const endIn = ({ places }: Run) => (places[firstAt(places, first) + most - 1] ?? end) + 1;
+    return Math.min(end, endIn(this.long), endIn(this.short));
+  }
 }
 
-export class KeyOrder {
-  private sorted: SortedKeys;
-  /** The keys that were added since the last snapshot, and the slot of each. */
-  private readonly added = new Map<string, number>();
+/** A key's name and its slot. */
+export type NameAndSlot = readonly [name: string, slot: number];
 
-  /**
-   * Sorts all keys of a shard.
-   * @param places the ring position of each name, at the same index
-   */
-  constructor(names: readonly string[], places: Float64Array) {
-    this.sorted = new SortedKeys(sortedRun(names, places), EMPTY);
+export class KeyOrder {
+  private sorted = new SortedKeys(EMPTY, EMPTY);
+  /** The shard's keys that have not been taken yet, or null when all have been. */
+  private unlisted: Iterator<NameAndSlot> | null;
+  /** The keys that were added and have not been taken yet, and the slot of each. */
+  private readonly added = new Map<string, number>();
+  /** The runs of a merge sort of the names that were taken since the last snapshot. The longest is first. */
+  private readonly runs: Run[] = [];
+
+  /** @param keys all keys of a shard, which are read only as the sort proceeds. A key may recur in a later step. */
+  constructor(keys: Iterator<NameAndSlot>) {
+    this.unlisted = keys;
   }
 
   /** Records that a key has entered the shard. Adding a name that the order already contains is harmless. */
@@ -86,23 +101,47 @@ export class KeyOrder {
     this.added.set(name, slot);
   }
 
+  /** Takes one step of the sort, and returns true. Returns false if so little is left that a snapshot is cheap. */
+  step(): boolean {
+    const { runs } = this;
+    const hasMany = this.unlisted !== null || STEP_NAMES.isReachedBy(this.added.size);
+    if (runs.length > 1 && (!hasMany || 2 * runs.at(-1)!.names.length > runs.at(-2)!.names.length))
+      runs.push(merged(runs.pop()!, runs.pop()!));
+    else if (hasMany) runs.push(this.takeRun());
+    else return false;
+    return true;
+  }
+
   snapshot(): SortedKeys {
-    if (this.added.size === 0) return this.sorted;
+    while (this.step());
+    if (this.added.size === 0 && this.runs.length === 0) return this.sorted;
     const { long, short } = this.sorted;
-    const names: string[] = [];
-    const places: number[] = [];
-    for (const [name, slot] of this.added) {
-      const place = positionOf(slot, name);
-      if (has(long, name, place) || has(short, name, place)) continue;
-      names.push(name);
-      places.push(place);
-    }
-    this.added.clear();
-    if (names.length === 0) return this.sorted;
-    const longer = merged(short, sortedRun(names, Float64Array.from(places)));
+    const longer = merged(this.runs.pop() ?? EMPTY, merged(short, this.takeRun()));
     const isShort = longer.names.length < SHORT_RUN_FACTOR * Math.sqrt(long.names.length);
     this.sorted = isShort ? new SortedKeys(long, longer) : new SortedKeys(merged(long, longer), EMPTY);
     return this.sorted;
+  }
+
+  /** Takes up to `STEP_NAMES` of the unsorted names, and returns those that the long run lacks as a run. */
+  private takeRun(): Run {
+    const names: string[] = [];
+    const places: number[] = [];
+    const isListing = this.unlisted !== null;
+    const keys = this.unlisted ?? this.added.entries();
+    for (let n = 0; n < STEP_NAMES.value; n++) {
+      const { done, value } = keys.next();
+      if (done) {
+        this.unlisted = null;
+        break;
+      }
+      const [name, slot] = value;
+      if (!isListing) this.added.delete(name);
+      const place = positionOf(slot, name);
+      if (has(this.sorted.long, name, place)) continue;
+      names.push(name);
+      places.push(place);
+    }
+    return sortedRun(names, Float64Array.from(places));
   }
 }
 
@@ -128,13 +167,23 @@ function sortedRun(found: readonly string[], placeOf: Float64Array): Run {
   return { names, places };
 }
 
+/** Merges two runs. A name that both have is kept once. */
 function merged(a: Run, b: Run): Run {
-  const both = new SortedKeys(a, b);
-  const names: string[] = [];
-  const places = new Float64Array(both.size);
-  both.walk(0, (name, place) => {
-    places[names.push(name) - 1] = place;
-    return true;
-  });
-  return { names, places };
+  if (a.names.length === 0) return b;
+  if (b.names.length === 0) return a;
+  const names = new Array<string>(a.names.length + b.names.length).fill('');
+  const places = new Float64Array(names.length);
+  let n = 0;
+  for (let i = 0, k = 0; i < a.names.length || k < b.names.length;) {
+    if (k === b.names.length || (i < a.names.length && a.places[i] <= b.places[k])) {
+      names[n] = a.names[i];
+      places[n++] = a.places[i++];
+    } else if (i > 0 && a.places[i - 1] === b.places[k] && has(a, b.names[k], b.places[k])) k++;
+    else {
+      names[n] = b.names[k];
+      places[n++] = b.places[k++];
+    }
+  }
+  names.length = n;
+  return { names, places: places.subarray(0, n) };
 }

@@ -6,15 +6,18 @@
  * disk.
  */
 
-import { positionOf } from '../../ring/position.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { BloomFilter } from './bloom-filter.ts';
 import { KeyMap } from './key-map.ts';
-import { KeyOrder, type SortedKeys } from './key-order.ts';
+import { KeyOrder, type NameAndSlot, type SortedKeys } from './key-order.ts';
 import type { MoveLock } from './move-lock.ts';
 import type { PackedKeys } from './packed-keys.ts';
 import { RecordList } from './record-list.ts';
 import { NOT_PACKED } from './slab.ts';
 import type { StoredKey } from './stored-key.ts';
+
+/** Sorting the names of a shard with more keys than this would keep clients waiting for over 10 ms. */
+const LARGE_SHARD_KEYS = tunable('large-shard-keys', 16_384, 1);
 
 /** The journal records of one partition that still have to be replayed after a start (`store/disk/replay`). */
 export interface PendingReplay {
@@ -121,22 +124,47 @@ export class Shard {
    * name with `has`.
    */
   inOrder(): SortedKeys {
+    return this.keyOrder().snapshot();
+  }
+
+  /**
+   * Takes a step towards `inOrder` in a large shard, and returns true. Returns false once `inOrder` would not take long.
+   */
+  sortStep(): boolean {
+    return LARGE_SHARD_KEYS.isExceededBy(this.size) && this.keyOrder().step();
+  }
+
+  private keyOrder(): KeyOrder {
     const { memory, records } = this;
-    if (this.order !== null) return this.order.snapshot();
-    const names: string[] = [];
-    const places = new Float64Array(this.size);
-    for (const o of this.objects.values()) places[names.push(o.key) - 1] = positionOf(o.slot, o.key);
-    for (const address of records.values()) {
-      const name = memory.key(address);
-      places[names.push(name) - 1] = positionOf(memory.slot(address), name);
-    }
-    this.order = new KeyOrder(names, places);
-    this.changesLeft = names.length >> 1;
+    if (this.order !== null) return this.order;
+    this.order = new KeyOrder(this.namesAndSlots());
+    this.changesLeft = this.size >> 1;
     records.onChange = (added) => {
       if (added !== NOT_PACKED) this.order!.add(memory.key(added), memory.slot(added));
       this.countChange();
     };
-    return this.order.snapshot();
+    return this.order;
+  }
+
+  /**
+   * Yields every key that stays in its list meanwhile. The lists are walked backwards, because closing their gaps moves
+   * keys only to the front. Such a key may then be yielded again, but is never skipped.
+   */
+  private *namesAndSlots(): Iterator<NameAndSlot> {
+    const { objects, list, memory } = this;
+    for (let at = objects.positions - 1; at >= 0; at--) {
+      const o = objects.at(at);
+      if (o !== null) yield [o.key, o.slot];
+    }
+    for (let at = list.positions - 1; at >= 0; at--) {
+      const address = list.at(at);
+      if (address !== null) yield [memory.key(address), memory.slot(address)];
+    }
+  }
+
+  /** Frees the sorted key names when memory is short. A large shard keeps them, since each scan would sort them anew. */
+  shedOrder(): void {
+    if (this.order !== null && !LARGE_SHARD_KEYS.isExceededBy(this.size)) this.discardOrder();
   }
 
   /** Discards the sorted key names to free their memory. The next scan sorts all keys again. */
