@@ -24,6 +24,7 @@ import type { Membership } from './membership/membership.ts';
 import type { Ring } from './membership/ring-state.ts';
 import type { Readiness } from './readiness/readiness.ts';
 import type { AntiEntropy } from './repair/anti-entropy.ts';
+import type { MerkleTrees } from './repair/merkle-trees.ts';
 import type { Replicator } from './replication/replicator.ts';
 
 /** The part of `Cluster` through which the list of groups is changed. */
@@ -39,6 +40,7 @@ interface ClusterView {
   readonly replicator: Replicator;
   readonly otherSites: OtherSites;
   readonly repair: AntiEntropy;
+  readonly trees: Pick<MerkleTrees, 'areAllReady'>;
   readonly readiness: Readiness;
   readonly hasOlderMember: boolean;
   flushWrites(): void;
@@ -49,12 +51,15 @@ const DRAIN_MS = 500;
 /** The timeout for a member to read the names of all its keys, in ms. */
 const SURVEY_MS = 600_000;
 
-/** Returns a test of whether the commands that this node has forwarded so far are answered. */
-type ForwardWatch = () => () => boolean;
+/** Each returns a test of whether the commands that this node has forwarded, or runs again, at this moment are answered. */
+interface CommandWatch {
+  forwarded(): () => boolean;
+  reruns(): () => boolean;
+}
 
 export class ListPeers implements Members {
   readonly self: string;
-  private watchForwarded: ForwardWatch | null = null;
+  private watch: CommandWatch | null = null;
   private readonly cluster: ClusterView;
   private readonly deps: ClusterDeps;
 
@@ -75,10 +80,10 @@ export class ListPeers implements Members {
     });
   }
 
-  /** Connects the forwarding of commands, which is built after the cluster. Call it before the cluster starts. */
-  setForwardWatch(watch: ForwardWatch): void {
-    assert(this.watchForwarded === null, 'the watch of forwarded commands is set once');
-    this.watchForwarded = watch;
+  /** Connects the routing of commands, which is built after the cluster. Call it before the cluster starts. */
+  setCommandWatch(watch: CommandWatch): void {
+    assert(this.watch === null, 'the watch of commands is set once');
+    this.watch = watch;
   }
 
   onLinkUp(peer: Peer): void {
@@ -124,6 +129,9 @@ export class ListPeers implements Members {
     if (absence !== null) return absence;
     if (ring.movingPartitions().length > 0) return 'partitions are moving between nodes';
     if (groups.isListChanging) return 'not all members have started with the same linearizable-keys';
+    // A step updates the trees that are built, but any other tree would have to start over at each step.
+    const isBetweenSteps = this.deps.store.keys.groups.colocation.passage !== null && cluster.listChanges.move === null;
+    if (isBetweenSteps && !cluster.trees.areAllReady) return 'a node is building its Merkle trees';
     const unsettled = groupStatuses(cluster, this.deps.store.keys.groups).find(({ votersAreHomes }) => !votersAreHomes);
     return unsettled === undefined ? null : `the group ${unsettled.name} is waiting for its voters`;
   }
@@ -154,11 +162,14 @@ export class ListPeers implements Members {
   }
 
   drain(): () => boolean {
-    assert(this.watchForwarded !== null, 'forwarded commands are watched before the list of groups changes');
+    const { watch } = this;
+    assert(watch !== null, 'commands are watched before the list of groups changes');
     const { clock } = this.deps;
     const until = clock.monotonic() + DRAIN_MS;
-    const [areAnswered, areDone] = [this.watchForwarded(), this.watchQuorumBatches()];
-    return () => (areAnswered() && areDone()) || clock.monotonic() >= until;
+    const [areAnswered, areDone] = [watch.forwarded(), this.watchQuorumBatches()];
+    // A quorum batch may end with commands that must run again.
+    let haveRunAgain: (() => boolean) | undefined;
+    return () => (areAnswered() && areDone() && (haveRunAgain ??= watch.reruns())()) || clock.monotonic() >= until;
   }
 
   private watchQuorumBatches(): () => boolean {

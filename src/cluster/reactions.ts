@@ -77,9 +77,10 @@ export class Reactions {
       (now) => cluster.takeover.sweep(now),
       (now) => cluster.handover.sweep(now),
     );
+    deps.store.regrouper.watchRow = (row, to) => cluster.trees.watchRow(row, to);
     deps.store.regrouper.onSwitch.push(
       () => cluster.groups.onListSwitched(),
-      (partitions) => cluster.trees.rebuild(partitions),
+      (partitions) => cluster.trees.onRowsMoved(partitions),
       // A node that is the only member skips replication unless it has key groups, so a new list may change that.
       () => this.onRingChange('serving'),
       () => cluster.readiness.reroute(),

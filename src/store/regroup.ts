@@ -4,8 +4,7 @@
  *
  * A move runs while the node serves all other keys. It has three stages:
  * 1. The moving keys are *locked*: none of them is loaded or created, and whoever needs one waits in `KeyCache.load`.
- *    Those in memory are checkpointed and unloaded.
- * 2. Their rows move, in short transactions between which checkpoints go on.
+ * 2. They are checkpointed and unloaded, and their rows move, in short transactions between which checkpoints go on.
  * 3. The keyspace switches to the new list in one synchronous step, and the keys are unlocked.
  *
  * The journal names keys and not slots, so it is valid under any list. `data.db` holds both lists during a move, and a
@@ -19,7 +18,7 @@ import { tunable } from '../base/tunable.ts';
 import type { NodeTime } from '../causality/node-time.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import { sleep, type Timers } from '../ports/clock.ts';
-import { changeRows, type Engine, isDiskFull, type RowName } from '../ports/engine.ts';
+import { changeRows, type Engine, isDiskFull, type KeyRow, type RowName } from '../ports/engine.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import { KeyMove } from '../ring/key-move.ts';
 import { positionOf, slotOfPosition } from '../ring/position.ts';
@@ -83,11 +82,15 @@ export async function* pagesOfNames({ engine, keys }: StoreView, move: KeyMove) 
       }
 }
 
-/** Returns the names of those rows that count as keys, which tombstones do not. */
+/**
+ * Returns the names of those rows that count as keys, which tombstones do not.
+ * @param onRow is called with each of the rows
+ */
 export async function liveKeysOf(
   { engine, keys }: StoreView,
   db: Database,
   some: readonly RowName[],
+  onRow?: (row: KeyRow) => void,
 ): Promise<Set<string>> {
   const names = new Set(some.map(({ key }) => key));
   const places = some.flatMap(({ pos }) => [db.index, pos]);
@@ -97,8 +100,10 @@ export async function liveKeysOf(
     const { rows, count } = await readPage(READ_ROWS.cap(places.length / 2), read);
     places.splice(0, 2 * count);
     // A damaged row counts as a live key, because `Damage.replace` assumes so.
-    for (const row of rows)
-      if (names.has(row.key) && decodeRow(keys, row, await readOutline(engine, row))?.type !== NONE) live.add(row.key);
+    for (const row of rows.filter(({ key }) => names.has(key))) {
+      onRow?.(row);
+      if (decodeRow(keys, row, await readOutline(engine, row))?.type !== NONE) live.add(row.key);
+    }
   }
   return live;
 }
@@ -110,6 +115,8 @@ export class Regrouper {
   isStalled = false;
   /** Called in the step in which the keyspace switches lists, with the partitions that have lost or gained keys. */
   readonly onSwitch: ((partitions: ReadonlySet<number>) => void)[] = [];
+  /** Called with each row that is about to move. Returns what to call when it has arrived at its new position. */
+  watchRow: ((row: KeyRow, to: number) => () => void) | null = null;
   private readonly store: StoreView;
   private readonly timers: Timers;
   private readonly changedPartitions = new Set<number>();
@@ -183,7 +190,7 @@ export class Regrouper {
     const floors = keys.databases.map((db) => db.floor);
     // This empties the journal, and deletes the rows of a flushed database, which are in no count.
     if (!isAtStart) await checkpointer.drain();
-    await this.unloadAll(move);
+    await this.unloadObjects(move);
     await this.moveAllRows(move, floors);
     await this.inTransaction(async () => ({ [META]: Buffer.from(to.stored) }));
     await engine.syncRows();
@@ -206,7 +213,11 @@ export class Regrouper {
     if (this.isStopped) throw new Error('the server is shutting down');
   }
 
-  private async unloadAll(move: KeyMove): Promise<void> {
+  /**
+   * Unloads the moving keys that are objects, some of which have no row. A packed key has one by now, and is unloaded
+   * with it. So a step that takes a few keys from a large slot does not look at all of them.
+   */
+  private async unloadObjects(move: KeyMove): Promise<void> {
     const partitionAt = (pos: number) => this.store.keys.partitionOf(slotOfPosition(pos));
     const spans = move.sources.map(([from, end]) => [partitionAt(from), partitionAt(end - 1)]);
     const isSource = (p: number) => spans.some(([first, last]) => first <= p && p <= last);
@@ -214,7 +225,7 @@ export class Regrouper {
     let looked = 0;
     for (const db of this.store.keys.databases)
       for (const [p, shard] of db.shards.entries())
-        for (const key of shard.size > 0 && isSource(p) ? [...shard.names()] : []) {
+        for (const key of shard.size > 0 && isSource(p) ? [...shard.objects.values()].map((o) => o.key) : []) {
           if (move.moves(key)) found.push(this.store.placeOf(db, key));
           if (!PAGE_NAMES.isReachedBy(++looked)) continue;
           looked = 0;
@@ -253,6 +264,7 @@ export class Regrouper {
       if (found.length === 0 || (!isLast && found.length < PAGE_NAMES.value)) continue;
       // Moved rows take new pages, and the rest of the disk is kept for the commands that make room.
       if (this.store.journal.failure !== null) throw new Error(this.store.journal.failure);
+      await this.unload(found.map(({ key }) => this.store.placeOf(db, key)));
       await this.moveRows(move, db, floors[db.index], found);
       found = [];
     }
@@ -263,7 +275,9 @@ export class Regrouper {
     const { engine, keys, checkpointer, keyCache } = this.store;
     const moves = rows.map(({ pos, key }) => ({ pos, key, to: positionOf(move.to.slotOf(key), key) }));
     const partitionOf = (pos: number) => keys.partitionOf(slotOfPosition(pos));
-    const live = await liveKeysOf(this.store, db, rows);
+    const arrivals: ((() => void) | undefined)[] = [];
+    const watch = (row: KeyRow) => arrivals.push(this.watchRow?.(row, positionOf(move.to.slotOf(row.key), row.key)));
+    const live = await liveKeysOf(this.store, db, rows, watch);
     const recount = (counts: number[] | Int32Array) => {
       for (const { pos, key, to } of moves) {
         if (!live.has(key)) continue;
@@ -289,6 +303,7 @@ export class Regrouper {
     );
     if (db.floor !== floor) return;
     this.movedKeys += live.size;
+    for (const arrive of arrivals) arrive?.();
     for (const { pos, key, to } of moves) {
       this.changedPartitions.add(partitionOf(pos)).add(partitionOf(to));
       keyCache.onRowAdded(db.shards[partitionOf(to)], key);

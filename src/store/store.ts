@@ -360,7 +360,10 @@ export class Store {
     this.keys.scope.seconds = Math.floor(clock.now() / 1000);
     this.expiry.start(timers);
     this.regrouper.onSwitch.push(() => {
-      if (!this.keyCache.partitions.warming) void this.keyCache.partitions.warmUp(this.scheduler.tasks.loading);
+      // The partition of the colocated set is read once, after the last step.
+      const isLast = this.keys.groups.colocation.passage === null;
+      if (isLast && !this.keyCache.partitions.warming)
+        void this.keyCache.partitions.warmUp(this.scheduler.tasks.loading);
     });
     void this.finishReplay()
       .then(() => this.recount())

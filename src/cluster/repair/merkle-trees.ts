@@ -25,7 +25,7 @@ import type { Timer, Timers } from '../../ports/clock.ts';
 import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
-import { positionOf } from '../../ring/position.ts';
+import { positionOf, slotOfPosition } from '../../ring/position.ts';
 import { isMisplaced } from '../../store/disk/damage.ts';
 import { readRange } from '../../store/disk/pages.ts';
 import { decodeObject } from '../../store/disk/rows.ts';
@@ -67,6 +67,8 @@ export class MerkleTrees {
   /** Returns the move whose keys no scan lists, because two nodes may have them in different partitions. */
   hiddenMove: () => KeyMove | null = () => null;
   private readonly trees: MerkleTree[] = [];
+  /** The partitions whose trees were not built at some moment of the present move of rows. */
+  private readonly missedMove = new Set<number>();
   /** For each partition, 1 if its tree has been built completely, and otherwise 0. */
   private readonly built: Uint8Array;
   /**
@@ -344,8 +346,8 @@ export class MerkleTrees {
   }
 
   /**
-   * Rebuilds trees from the stored keys. This is needed after a flush, a damaged row or a move of rows, because the
-   * hashes that would have to be subtracted are unknown.
+   * Rebuilds trees from the stored keys. This is needed after a flush or a damaged row, because the hashes that would
+   * have to be subtracted are unknown.
    * @param partitions the default is all
    */
   rebuild(partitions?: ReadonlySet<number>): void {
@@ -358,6 +360,30 @@ export class MerkleTrees {
     if (this.startsAnew) return;
     this.startsAnew = true;
     this.timers.endOfTick(() => this.startAnew());
+  }
+
+  /** Returns a function that moves a row's hash to its new position, once the row is there (`store/regroup`). */
+  watchRow(row: KeyRow, to: number): () => void {
+    const [{ db, pos }, { contextHash, checksum }] = [row, this.summaryOf(row)];
+    return () => {
+      for (const at of [pos, to]) {
+        const p = this.keys.partitionOf(slotOfPosition(at));
+        const term = leafTerm(db, at, contextHash, checksum);
+        if (!this.isReady(p)) this.missedMove.add(p);
+        if (this.missedMove.has(p) || contextHash === 0) continue;
+        if (at === pos) this.trees[p].remove(at, term);
+        else this.trees[p].add(at, term);
+      }
+    };
+  }
+
+  /**
+   * Handles the end of a move of rows. A tree that was being built meanwhile starts over, because it has skipped rows.
+   * @param partitions those that have lost or gained rows
+   */
+  onRowsMoved(partitions: ReadonlySet<number>): void {
+    this.rebuild(new Set([...partitions].filter((p) => this.missedMove.has(p) || !this.isReady(p))));
+    this.missedMove.clear();
   }
 
   private startAnew(): void {
@@ -429,6 +455,7 @@ export class MerkleTrees {
     assert(this.built[p] === 0, "a partition's rows are added to its tree once");
     this.buildingPartition = -1;
     this.built[p] = 1;
+    if (this.keys.lock.move !== null) this.missedMove.add(p);
     this.awaited.delete(p);
   }
 

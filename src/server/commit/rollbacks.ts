@@ -87,6 +87,8 @@ interface UndoBatch {
 }
 
 export class Rollbacks {
+  /** The replies of the commands that are running again. */
+  readonly unanswered = new Set<ReplyPlaceholder>();
   /**
    * Counters of retracted commands. `reruns` counts the attempts to run a command again. `inDoubt` counts the commands
    * of this node's own clients that could not run again, because another node may have their dropped writes.
@@ -413,7 +415,11 @@ export class Rollbacks {
     }
     transition(op, RERUN);
     const client = this.runner.internalClients.acquire(op.db, op.resp, op.kind !== REPLICA_READ);
-    const fill: Sink = (buf, start, end) => this.runner.output.fill(placeholder, Buffer.from(buf.subarray(start, end)));
+    this.unanswered.add(placeholder);
+    const fill: Sink = (buf, start, end) => {
+      this.unanswered.delete(placeholder);
+      this.runner.output.fill(placeholder, Buffer.from(buf.subarray(start, end)));
+    };
     client.sink = fill;
     client.isTool = op.client.isTool;
     client.wantsWholeCluster = op.client.wantsWholeCluster;

@@ -13,7 +13,7 @@ import type { Client } from '../../connection/client.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
-import { isForwarded, isInternal, isRerun } from './internal-client.ts';
+import { type InternalClient, isForwarded, isInternal, isRerun } from './internal-client.ts';
 import type { CommandRouting, Outcome, Runner, Ticket } from './runner.ts';
 
 type RunnerView = Pick<Runner, 'server' | 'keys' | 'timers' | 'table' | 'blocking' | 'suspend' | 'retry' | 'refuseNow'>;
@@ -57,9 +57,11 @@ export class MovingKeys {
     if (wasAdmitted && runner.keys.frozen === null) return 'run';
     const waitMs = waitMsFor(move, runner);
     // Only the sender knows whether an earlier attempt of a forwarded command may have run. But it does not know the
-    // keys that a run has discovered here, and would send the command again at once.
-    if (isForwarded(client) && !isRerun(client) && client.progress === null) {
-      this.routing!.forwardReceiver.sendBack(client);
+    // keys that a run has discovered here, and would send the command again at once. A step is short, so
+    // that is better than an error.
+    const hasSender = isForwarded(client) || (move.isStep && isInternal(client) && client.isFromSender);
+    if (hasSender && !isRerun(client) && (client.progress === null || move.isStep)) {
+      this.routing!.forwardReceiver.sendBack(client as InternalClient);
       return 'forward';
     }
     if (wasAdmitted || waitMs <= 0) return runner.refuseNow(client, KEYS_MOVING);

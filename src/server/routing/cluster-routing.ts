@@ -63,9 +63,16 @@ export class ClusterRouting implements Routing, CommandRouting {
     this.forwardReceiver = new ForwardReceiver(runner, cluster, receiverOrder);
     const { pending } = this.forwardSender;
     this.backpressure = new Backpressure(() => this.forwardSender.weight + cluster.groups.undecidedCount);
-    cluster.listPeers.setForwardWatch(() => {
-      const ids = pending.atPeers.values().map(({ id }) => id);
-      return () => !ids.some((id) => pending.find(id) !== undefined);
+    cluster.listPeers.setCommandWatch({
+      forwarded: () => {
+        const ids = pending.atPeers.values().map(({ id }) => id);
+        return () => !ids.some((id) => pending.find(id) !== undefined);
+      },
+      reruns: () => {
+        const { unanswered } = this.rollbacks;
+        const replies = [...unanswered];
+        return () => !replies.some((reply) => unanswered.has(reply));
+      },
     });
     this.groupCommands = new GroupCommands(runner, cluster.replyCache, this.forwardSender, this.forwardReceiver);
     this.commandUndo = new CommandUndo(runner, cluster.fanOut);
