@@ -111,6 +111,15 @@ export const TELL_SUBSCRIBERS = rpc(
   struct({ isWhole: bool, channels: subscriberCounts, patterns: subscriberCounts, shards: subscriberCounts }),
   nothing,
 );
+/**
+ * Asks for the counts that a third node has reported to the receiver. `version` says how many reports these reflect, and
+ * the lists are empty if the sender has that version.
+ */
+export const ASK_SUBSCRIBERS_OF = rpc(
+  101,
+  struct({ id: str, version: u53 }),
+  struct({ version: u53, channels: subscriberCounts, patterns: subscriberCounts, shards: subscriberCounts }),
+);
 /** Sends a script that the receiver may need later (`services/scripting/script-exchange`). */
 export const TELL_SCRIPT = rpc(24, struct({ isLoaded: bool, script }), nothing);
 /** Asks for the source of a script by its SHA-1. */

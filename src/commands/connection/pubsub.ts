@@ -103,7 +103,7 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
   const countAtRest = async () => {
     const end = clock.monotonic() + MOVE_MS;
     await heard;
-    while (channels.audience.isAnyMoving(client) && clock.monotonic() < end) {
+    while (channels.audience.isAnyMoving(kind, names, client) && clock.monotonic() < end) {
       await cluster.sleep(POLL_MS);
       await awaitPeerBarrier(cluster);
     }

@@ -153,7 +153,10 @@ export class Channels {
     this.inbox.order.sweep(this.commandTime);
     this.deliveryAcks!.sweep();
     this.secondCopies!.sweep();
-    this.relay.sweep(this.deps.monotonic());
+    const now = this.deps.monotonic();
+    this.relay.sweep(now);
+    this.countExchange.sweep(now);
+    this.audience.sweep(now);
   }
 
   /** Called at the end of each tick in a cluster, before the links are flushed. */

@@ -137,6 +137,45 @@ for (const fault of ['pause', 'powerCut', 'isolate'] as const)
     });
   });
 
+for (const way of ['both ways', 'one way'])
+  longTest(`the subscribers behind a link that is cut ${way} count, also those that come and go meanwhile`, () => {
+    const s = new PubSubScene(5);
+    return s.play(async () => {
+      const [near, far] = s.machines;
+      const [asker, here, there] = [await s.wire(near), await s.wire(near), await s.wire(far)];
+      for (const wire of [here, there]) await wire.ask('SUBSCRIBE requests');
+      s.network.cut(far.host, near.host);
+      if (way === 'both ways') s.network.cut(near.host, far.host);
+      const expectCount = async (count: number) => {
+        await s.time.sleep(1500);
+        assert.equal(await asker.ask('PUBSUB NUMSUB requests'), `requests ${count}`);
+        assert.equal(await asker.ask('PUBLISH requests x'), String(count));
+      };
+      await expectCount(2);
+      await (await s.wire(far)).ask('SUBSCRIBE requests');
+      await expectCount(3);
+      there.send('UNSUBSCRIBE');
+      await expectCount(2);
+    });
+  });
+
+for (const fault of ['kill', 'pause'] as const)
+  longTest(`a subscriber counts once at every moment of a ${fault} of its node`, () => {
+    const s = new ClientScene(5, DURABLE);
+    return s.play(async () => {
+      await s.program(['SUBSCRIBE requests']);
+      const { home, others } = s;
+      const [[, before]] = (await plainly(s, others[1], 'PUBSUB NUMSUB requests')) as [[string, number]];
+      assert.equal(before, 1);
+      s[fault](home);
+      for (let i = 0; i < 100; i++, await s.time.sleep(20)) {
+        if (i === 60 && fault === 'pause') s.resume(home);
+        const [[, count]] = (await plainly(s, others[0], 'PUBSUB NUMSUB requests')) as [[string, number]];
+        assert.equal(count, 1, `round ${i}`);
+      }
+    });
+  });
+
 longTest('a subscriber that has left a node which only its process has lost counts once', () => {
   const s = new ClientScene(3, DURABLE);
   return s.play(async () => {
