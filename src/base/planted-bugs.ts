@@ -96,8 +96,6 @@ export const breaks = {
   servesMovingKeys: false,
   /** A node moves its keys to a new list of groups without waiting for the votes of all members. */
   movesWithoutVotes: false,
-  /** A node that has given up on a member's vote abandons a step of the colocated set without the others. */
-  abandonsAlone: false,
   /** A node forgets at a restart that it has voted for a change of the list of groups. */
   forgetsVote: false,
   /** A node hands stray keys over while other members may still place them by the former list of groups. */

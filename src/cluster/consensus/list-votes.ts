@@ -9,7 +9,6 @@
  * that has not given up can be the first to move. Once all others have given up on one member, none of them will follow
  * it. Once every member has given up on somebody, none is left to follow.
  */
-import { breaks } from '../../base/planted-bugs.ts';
 import { hasReached, type ListReport } from './list-members.ts';
 
 type Stance = Pick<NonNullable<ListReport['attempt']>, 'step' | 'without'>;
@@ -29,5 +28,5 @@ export function verdictOf(
   if (without === undefined) return haveAllVoted ? 'move' : 'wait';
   const isGivenUp = (stance: Stance | undefined) => stance?.step === 'voted' && stance.without !== undefined;
   const isHopeless = heard.every((stance) => stance?.without === without) || stances.values().every(isGivenUp);
-  return isHopeless || breaks.abandonsAlone ? 'abandon' : 'wait';
+  return isHopeless ? 'abandon' : 'wait';
 }

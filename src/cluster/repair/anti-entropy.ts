@@ -171,7 +171,8 @@ export class AntiEntropy {
     this.runOnce('rounds', () => this.runDueRounds(now));
     this.strays.announceIfHolding();
     if (now >= this.nextStray || this.deps.listChanges.isHandingOver)
-      this.runOnce('strays', () => {
+      // A round may be waiting for the member that a step spares, so another round begins beside it.
+      this.runOnce(this.deps.listChanges.spared === undefined ? 'strays' : 'strays of a step', () => {
         this.nextStray = now + STRAY_MS;
         return this.strays.handAllOver().then(() => this.strays.announceIfEmpty());
       });
