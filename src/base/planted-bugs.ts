@@ -138,6 +138,14 @@ export const breaks = {
   writesBeforeRevocation: false,
   /** The lead keeps its read lease after it has rolled a write back. */
   keepsLeaseAfterRollback: false,
+  /** A part of a split read is answered although its keys have changed since its mark. */
+  ignoresChangeNumbers: false,
+  /** A part of a split read is answered although a key has expired between the origin's time and its own. */
+  ignoresTimeOfRead: false,
+  /** A part of a split read is answered although its node has another flush floor than the origin. */
+  ignoresFloorOfRead: false,
+  /** A split read is repeated without the later reads of its connection that share a key with it. */
+  repeatsReadAlone: false,
 };
 
 export type Break = keyof typeof breaks;

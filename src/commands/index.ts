@@ -29,6 +29,7 @@ import { jsonCommands } from './json/json.ts';
 import { dumpCommands } from './keys/dump.ts';
 import { expireCommands } from './keys/expire.ts';
 import { keyCommands } from './keys/keys.ts';
+import { readPartCommands } from './keys/read-parts.ts';
 import { scanCommands } from './keys/scan.ts';
 import { sortCommands } from './keys/sort.ts';
 import { scriptingCommands } from './scripting/eval.ts';
@@ -50,7 +51,7 @@ import { lcsCommands } from './strings/lcs.ts';
 import { multiStringCommands } from './strings/multi-strings.ts';
 import { stringCommands } from './strings/strings.ts';
 
-export const COMMANDS: CommandSpec[] = [
+const FAMILIES: CommandSpec[] = [
   ...aclCommands,
   ...adminCommands,
   ...bitCommands,
@@ -100,3 +101,5 @@ export const COMMANDS: CommandSpec[] = [
   ...zsetRangeCommands,
   ...zsetUnionCommands,
 ];
+
+export const COMMANDS: CommandSpec[] = FAMILIES.concat(readPartCommands(FAMILIES));

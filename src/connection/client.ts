@@ -77,6 +77,9 @@ interface Decision {
 /** The value of `UnderWay.lane` when a connection's commands are in flight at more than one node. */
 export const SEVERAL = Symbol('several');
 
+/** How a command in flight uses its keys: in order at one coordinator, beside other commands, or as a split read. */
+export type KeyUse = 'in-order' | 'beside' | 'split';
+
 /**
  * Tracks the commands that one connection has in flight in the cluster. `server/routing/connection-order` uses it to
  * decide whether the next command must wait for them.
@@ -106,9 +109,9 @@ export class UnderWay {
   hasUnlisted = false;
   /**
    * The hashes of the keys in flight, recorded from the first command that may run beside others (see
-   * `ClientRouting.runsBeside`). A key's value is true if its command does run beside others.
+   * `ClientRouting.runsBeside`). Each has the way in which its latest command runs.
    */
-  keys: Map<number, boolean> | null = null;
+  keys: Map<number, KeyUse> | null = null;
   /** True if a command that runs beside others is in flight. */
   hasBeside = false;
   /** The gate that opens when the other nodes know of the connection's latest subscription, or null. */
@@ -355,6 +358,8 @@ export class ClientRouting {
   reach: Reach = ANY_KEY;
   /** True if the command's keys have several coordinators, and later commands on other keys need not wait for it. */
   runsBeside = false;
+  /** True if the command runs as a split read (`server/routing/split-reads`). */
+  isSplit = false;
   /** The partitions written since the last `WAIT`; null if the command does not come from a connection of this node. */
   written: WrittenPartitions | null = new WrittenPartitions();
 }

@@ -6,6 +6,7 @@
 
 import { errorBytes } from '../base/errors.ts';
 import { sweepCongestion } from '../cluster/bus/congestion.ts';
+import { hasLead } from '../services/failover/preferred-node.ts';
 import type { Connections } from './clients/connections.ts';
 import type { Runner } from './execution/runner.ts';
 import type { ClusterRouting } from './routing/cluster-routing.ts';
@@ -15,7 +16,7 @@ export function listenToCluster(
   routing: ClusterRouting,
   connections: Connections,
 ): void {
-  const { gate, forwardSender, backpressure } = routing;
+  const { gate, forwardSender, splitReads, backpressure } = routing;
   const { events, status } = routing.cluster;
   const { invalidation } = server.tracking;
   const scripts = server.scripts.exchange!;
@@ -44,6 +45,10 @@ export function listenToCluster(
   events.routesChanged.add(
     () => gate.onRoutesChanged(),
     () => forwardSender.onRoutesChanged(),
+    // With a lead no read is split, so writes need not be numbered any longer.
+    () => {
+      if (hasLead(routing.cluster)) server.keys.changeNumbers = null;
+    },
   );
   events.refusing.add(
     () => gate.onRefusing(),
@@ -55,6 +60,7 @@ export function listenToCluster(
   events.sweep.add(
     () => output.queues.drainDelayed(),
     (now) => forwardSender.sweep(now),
+    () => splitReads.sweep(),
     (now) => backpressure.sweep(now, sweepCongestion(routing.cluster.peers)),
     (now) => blocking.sweep(now),
     (now) => invalidation.sweep(now),

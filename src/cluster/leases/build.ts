@@ -16,7 +16,8 @@ export function buildLeases(
   { messages, options, ...deps }: Deps,
   { reads, fetcher, uncommitted, stateTransfer, receiver }: Replication,
 ) {
-  const locks = new LockTable();
+  // The holder's write may arrive long before it is committed, so for a split read the key changes again at the end.
+  const locks = new LockTable((key) => deps.store.keys.changeNumbers?.note(key));
   const leases = new Leases({
     ...deps,
     locks,

@@ -101,6 +101,12 @@ export class LockTable {
   /** The locks that were released or shared while a command or another claim waits for them. */
   private readonly freed = new Set<Lock>();
   private isScheduled = false;
+  private readonly onWriterGone: (key: string) => void;
+
+  /** @param onWriterGone Called for each key that an exclusive claim releases. */
+  constructor(onWriterGone: (key: string) => void = () => {}) {
+    this.onWriterGone = onWriterGone;
+  }
 
   /** Returns true if no key of the slot is held. */
   isFree(slot: number): boolean {
@@ -163,6 +169,7 @@ export class LockTable {
   release(claim: Claim): void {
     if (claim.isOver) return;
     claim.isOver = true;
+    if (claim.isHeld && !claim.isShared) for (const { key } of claim.places) this.onWriterGone(key);
     for (const lock of claim.locks) {
       if (claim.isHeld) {
         lock.holders = lock.holders.length === 1 ? NO_CLAIMS : lock.holders.filter((other) => other !== claim);

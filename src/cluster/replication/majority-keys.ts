@@ -21,7 +21,7 @@ function majorityOf(ring: Ring, partition?: number): number {
 export class MajorityKeys {
   private patterns: readonly string[] = [];
   private readonly usual: Routes;
-  private readonly strict: Routes;
+  readonly strict: Routes;
 
   constructor(usual: Routes, deps: RouteDeps) {
     const { options, ring } = deps;

@@ -193,6 +193,12 @@ export const DYNAMO_FIGURES = [
   table('Leases', MEMBER, [
     counter('commands_borrowing', (m) => m.routing.stats.leaseHolders,
       'Commands that ran with leases on keys of other coordinators.'),
+    counter('split_reads', (m) => m.routing.stats.splitReads,
+      "`MGET`, `EXISTS` and `TOUCH` commands of this node's clients that were sent to several coordinators without leases."),
+    counter('split_read_rounds', (m) => m.routing.stats.splitRounds,
+      'Rounds of those commands. A command needs another round if one of its keys has just changed.'),
+    counter('split_reads_run_whole', (m) => m.routing.stats.splitsRunWhole,
+      'Those commands that needed leases after all, because their keys kept changing, were large or had no coordinator.'),
     counter('commands_waited_for_lend', (m) => m.routing.stats.waitedForLease,
       'Commands that waited for a key that was leased to another node.'),
     counter('lends_given', (m) => m.cluster.leases.stats.given, 'Leases granted to other nodes.'),

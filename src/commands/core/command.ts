@@ -96,6 +96,8 @@ export interface CommandSpec {
    * this one (see `becomes`), and whose statistics count the calls.
    */
   internal?: string;
+  /** True for the internal command that runs one part of a split read (`commands/keys/read-parts`). */
+  isReadPart?: true;
   /** True if the calls of this internal command count in no statistics. */
   uncounted?: boolean;
   /** True if the command acts on the connection, as WATCH does. It runs at the client's node although it names keys. */

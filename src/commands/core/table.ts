@@ -22,12 +22,20 @@ const JOINED: Record<string, Joined> = {
  * Returns how to combine the replies if the command is split by key across nodes, or null if it cannot be split. The
  * result follows from Redis's command tips.
  */
-function partsOf({ tips = [], keys = [] }: CommandSpec): Joined | null {
+export function partsOf({ tips = [], keys = [] }: CommandSpec): Joined | null {
   // A command cannot be split if it has a key count, or arguments that apply to all its keys.
   if (!tips.includes('request_policy:multi_shard') || keys[0]?.range === undefined) return null;
   const policy = tips.find((tip) => tip.startsWith('response_policy:'));
   // With any other response policy, the nodes would have to agree on the outcome.
   return policy === undefined ? 'list' : (JOINED[policy] ?? null);
+}
+
+/**
+ * Returns true for MGET, EXISTS and TOUCH. Over several coordinators such a command usually needs no leases, unless it
+ * is part of a transaction or script (`server/routing/split-reads`).
+ */
+export function isSplitRead(spec: CommandSpec): boolean {
+  return spec.internal === undefined && spec.flags.includes('readonly') && partsOf(spec) !== null;
 }
 
 /**
@@ -133,6 +141,9 @@ export class Command implements RuledCommand {
    * too large to lease. False for `MSET`, which is always atomic.
    */
   readonly isKeyByKey: boolean;
+  /** The result of `isSplitRead`. `isReadPart` is true for the internal command that runs a part of such a read. */
+  readonly isSplitRead: boolean;
+  readonly isReadPart: boolean;
   /** True for an internal command, which clients cannot send. */
   readonly internal: boolean;
   /** True if the command is unknown everywhere but at `sentinel-port`. */
@@ -190,6 +201,8 @@ export class Command implements RuledCommand {
     this.anyReplica = !this.write && !spec.coordinated && !COORDINATED.has(spec.group);
     this.parts = partsOf(spec);
     this.isKeyByKey = this.parts === 'list' || this.parts === 'sum';
+    this.isSplitRead = isSplitRead(spec);
+    this.isReadPart = spec.isReadPart === true;
     this.internal = spec.internal !== undefined;
     this.isSentinelOnly = spec.group === 'sentinel';
     this.becomes = spec.becomes !== undefined;

@@ -53,7 +53,7 @@ function hasParts({ spec }: Command): boolean {
  * because it returns all that it loads.
  */
 function maxBytes(command: Command, reply: number, { limit, objectLimit, loadLimit }: KeyCache): number {
-  if (command.name === 'mget') return reply;
+  if (command.fullName === 'mget') return reply;
   if (command.name === BODY || !command.write) return limit;
   return hasParts(command) ? Math.max(limit, objectLimit) : loadLimit;
 }

@@ -26,6 +26,7 @@ import { MultiKeyLeases } from './multi-key-leases.ts';
 import { Redirects } from './redirects.ts';
 import { Router } from './router.ts';
 import { ServingGate } from './serving-gate.ts';
+import { SplitReads } from './split-reads.ts';
 import { WaitForReplicas } from './wait-for-replicas.ts';
 
 /**
@@ -46,6 +47,7 @@ export class ClusterRouting implements Routing, CommandRouting {
   readonly fencing: Fencing;
   readonly forwardSender: ForwardSender;
   readonly forwardReceiver: ForwardReceiver;
+  readonly splitReads: SplitReads;
   private readonly quorums: CommandQuorums;
   private readonly groupCommands: GroupCommands;
   private readonly commandUndo: CommandUndo;
@@ -90,6 +92,7 @@ export class ClusterRouting implements Routing, CommandRouting {
     const { reruns, laterCommands } = this.rollbacks;
     this.gate = new ServingGate(runner, cluster, forwardReceiver);
     this.quorums = new CommandQuorums(runner, cluster, current);
+    this.splitReads = new SplitReads(runner, cluster, forwardSender);
     this.router = new Router(runner, cluster, {
       current,
       gate: this.gate,
@@ -102,6 +105,7 @@ export class ClusterRouting implements Routing, CommandRouting {
       laterCommands,
       waitForReplicas,
       groupCommands,
+      splitReads: this.splitReads,
     });
     this.commit = new Commit(runner, cluster, {
       current,
@@ -165,6 +169,7 @@ export class ClusterRouting implements Routing, CommandRouting {
       replayed: this.groupCommands.stats.replayed,
       ...this.commandUndo.stats,
       ...this.multiKeyLeases.stats,
+      ...this.splitReads.stats,
     };
   }
 

@@ -20,7 +20,8 @@
  *
  * `MSET`, `MGET`, `DEL` and the remaining scripts and transactions run concurrently with other commands (`runsBeside`)
  * if their keys have several coordinators. No single link orders them, so they wait for earlier commands that name one
- * of their keys, and later commands on these keys wait for them.
+ * of their keys, and later commands on these keys wait for them. Only split reads need not wait for each other, because
+ * `split-reads` keeps their order.
  *
  * A command that uses keys or publishes also waits until the other nodes know of its connection's subscriptions. A
  * program may subscribe and then ask for the message in one pipeline.
@@ -35,13 +36,14 @@ import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { QuorumBatch } from '../../cluster/quorum/quorum-batch.ts';
 import type { Command } from '../../commands/core/table.ts';
-import { type Client, SEVERAL } from '../../connection/client.ts';
+import { type Client, type KeyUse, SEVERAL } from '../../connection/client.ts';
 import { ANY_KEY, SIGNALS } from '../../connection/transaction.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { hasLead } from '../../services/failover/preferred-node.ts';
 import type { Runner, Ticket } from '../execution/runner.ts';
+import { MAX_LEASED_KEYS } from './scatter.ts';
 
-type RunnerView = Pick<Runner, 'keys' | 'clock' | 'table' | 'suspend' | 'retry'>;
+type RunnerView = Pick<Runner, 'keys' | 'clock' | 'table' | 'groupGuard' | 'suspend' | 'retry'>;
 
 /**
  * The most keys that are tracked for one connection's commands in flight. Beyond this limit, the connection's next
@@ -49,7 +51,7 @@ type RunnerView = Pick<Runner, 'keys' | 'clock' | 'table' | 'suspend' | 'retry'>
  */
 const MAX_LISTED_KEYS = tunable('connection-listed-keys', 4096, 1);
 
-type ClusterView = Pick<Cluster, 'routes' | 'groups' | 'ring'>;
+type ClusterView = Pick<Cluster, 'routes' | 'groups' | 'ring' | 'hasOlderMember'>;
 
 export class ConnectionOrder {
   /** The number of commands that had to wait for earlier commands of their connection. */
@@ -72,6 +74,7 @@ export class ConnectionOrder {
   mayBegin(client: Client, command: Command, argv: Argv, follows = command.follows): boolean {
     const { underWay, routing } = client;
     routing.runsBeside = false;
+    routing.isSplit = command.isSplitRead && this.isSplit(command, argv);
     // A message is normally ordered by its position among the replies. A reply that `CLIENT REPLY` suppresses has no
     // such position, so the publishing command must wait instead.
     if (command.publishes) follows ||= routing.seesMore || routing.mustRunHere || client.isMuted || underWay.hasMuted;
@@ -94,6 +97,12 @@ export class ConnectionOrder {
     return true;
   }
 
+  /** Returns true if a command such as MGET runs as a split read. The last release knows no parts of such reads. */
+  private isSplit(command: Command, argv: Argv): boolean {
+    if (hasLead(this.cluster) || this.cluster.hasOlderMember || this.runner.groupGuard.isMixed) return false;
+    return !MAX_LEASED_KEYS.isExceededBy(argv.argc - 1) && this.laneOf(command, argv) === SEVERAL;
+  }
+
   private mustWait(client: Client, command: Command, argv: Argv): boolean {
     const { underWay } = client;
     if (!command.keyed || command.local) return false;
@@ -109,8 +118,8 @@ export class ConnectionOrder {
     const runsBeside = lane === SEVERAL && mayRunBeside(client, command) && !underWay.hasUnlisted;
     if (underWay.hasBeside || runsBeside)
       for (const i of this.runner.table.keyPositions(command.spec, argv) ?? []) {
-        const isBeside = underWay.keys?.get(hashOfKey(argv, i));
-        if (isBeside === true || (runsBeside && isBeside === false)) return true;
+        const earlier = underWay.keys?.get(hashOfKey(argv, i));
+        if (earlier !== undefined && !keepsOrder(earlier, useOf(client, runsBeside))) return true;
       }
     return lane === SEVERAL ? compares || !runsBeside : compares && lane !== null;
   }
@@ -130,10 +139,11 @@ export class ConnectionOrder {
     routing.runsBeside = mayRunBeside(client, command) && this.laneOf(command, argv) === SEVERAL;
     underWay.keys ??= new Map();
     underWay.hasBeside ||= routing.runsBeside;
-    if (command.onlyKey > 0) underWay.keys.set(hashOfKey(argv, command.onlyKey), routing.runsBeside);
+    const use = useOf(client, routing.runsBeside);
+    if (command.onlyKey > 0) underWay.keys.set(hashOfKey(argv, command.onlyKey), use);
     else
       for (const i of this.runner.table.keyPositions(command.spec, argv) ?? [])
-        underWay.keys.set(hashOfKey(argv, i), routing.runsBeside);
+        underWay.keys.set(hashOfKey(argv, i), use);
     if (MAX_LISTED_KEYS.isExceededBy(underWay.keys.size)) underWay.hasBarrier = true;
   }
 
@@ -192,8 +202,17 @@ export class ConnectionOrder {
 }
 
 /** Returns a small integer that stands for a key. If two keys share it, a command only waits without need. */
-function hashOfKey({ buf, offsets }: Argv, i: number): number {
+export function hashOfKey({ buf, offsets }: Argv, i: number): number {
   return hash32OfBytes(buf, offsets[2 * i], offsets[2 * i + 1]) >>> 2;
+}
+
+function useOf({ routing }: Client, runsBeside: boolean): KeyUse {
+  return !runsBeside ? 'in-order' : routing.isSplit ? 'split' : 'beside';
+}
+
+/** Returns true if two commands on one key keep their order although the later one does not wait. */
+function keepsOrder(earlier: KeyUse, later: KeyUse): boolean {
+  return earlier === later && later !== 'beside';
 }
 
 function concernsSubscriptions({ subscriptions }: Client, { group, name }: Command): boolean {

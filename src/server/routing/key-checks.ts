@@ -10,6 +10,7 @@ import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { lacksHomes, lacksRoom, type Route, type Routes } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
+import { needsMajority } from '../../commands/keys/read-parts.ts';
 import type { Client } from '../../connection/client.ts';
 import type { WaitReason } from '../../connection/wait-reasons.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -120,6 +121,7 @@ export class KeyChecks {
    */
   routesFor({ stamp }: Client, command: Command, argv: Argv, positions: number | readonly number[]): Routes {
     const { majorityKeys, sessionRoutes } = this.cluster;
+    if (command.isReadPart && needsMajority(argv)) return majorityKeys.strict;
     const routes = majorityKeys.routesFor(argv, positions);
     if (stamp === null || !stamp.isCovered || !command.write || routes.writeMin() > 1 || breaks.decidesAlone)
       return routes;

@@ -98,8 +98,9 @@ export class ManyKeys {
     if (maySplit && isTooLargeToLease(client, positions))
       return this.runInParts(client, command, argv, positions, routes);
     let facts = this.checks.clientFacts(client, hasQuorumRead) | ofAllKeys;
-    // A command that keeps its keys between runs needs a lease even if this node coordinates them all.
-    if ((!isOwn || client.progress?.keepsKeys) && !hasKeys) facts |= placement.LACKS_KEYS;
+    // A command that keeps its keys between runs needs a lease even if this node coordinates them all. The part of
+    // a split read is not answered with the keys of another coordinator, so leases would be in vain.
+    if ((!isOwn || client.progress?.keepsKeys) && !hasKeys && !command.isReadPart) facts |= placement.LACKS_KEYS;
     // A replica's copies of keys with different coordinators need not be those of one moment.
     if (!hasOneCoordinator) facts &= ~placement.REPLICA;
     let where = placementOf(facts);

@@ -10,6 +10,7 @@
  *   in the client's output.
  * - At one node that acquires leases on all keys, if its keys have several coordinators
  *   (`multi-key-leases`). Other commands on a leased key wait until the lease is released.
+ * - In one part at each coordinator, isolated without leases, if it is an MGET, EXISTS or TOUCH (`split-reads`).
  * - At the leader of a replicated log, if its keys belong to a key group (`group-commands`).
  * - In parts, if it is a command such as MGET or DEL whose keys cross a group's border, or are too many or too
  *   large to lease (`scatter`).
@@ -49,6 +50,7 @@ import * as placement from './placement.ts';
 import { placementOf, runsAsCoordinator } from './placement.ts';
 import { byGroup, hasAllArguments, scatter } from './scatter.ts';
 import type { ServingGate } from './serving-gate.ts';
+import type { SplitReads } from './split-reads.ts';
 import type { WaitForReplicas } from './wait-for-replicas.ts';
 
 /** The value of `CurrentCommand.partition` for a command that uses more than one key. */
@@ -66,6 +68,7 @@ interface Deps {
   laterCommands: LaterCommands;
   waitForReplicas: WaitForReplicas;
   groupCommands: GroupCommands;
+  splitReads: SplitReads;
 }
 
 export class Router {
@@ -85,6 +88,7 @@ export class Router {
   private readonly laterCommands: LaterCommands;
   private readonly waitForReplicas: WaitForReplicas;
   private readonly groupCommands: GroupCommands;
+  private readonly splitReads: SplitReads;
 
   constructor(runner: RunnerView, cluster: Cluster, deps: Deps) {
     this.runner = runner;
@@ -100,6 +104,7 @@ export class Router {
     this.laterCommands = deps.laterCommands;
     this.waitForReplicas = deps.waitForReplicas;
     this.groupCommands = deps.groupCommands;
+    this.splitReads = deps.splitReads;
     this.checks = new KeyChecks(runner, cluster, deps);
     this.manyKeys = new ManyKeys(runner, cluster, { ...deps, checks: this.checks });
     this.sampling = new KeySampling(runner, cluster.colocator.counts);
@@ -168,6 +173,7 @@ export class Router {
       if (command.write) this.checks.noteWrite(client, command, ANYWHERE);
       return this.checks.admitHere(client, command, argv, false);
     }
+    if (client.routing.isSplit) return this.splitReads.begin(client, command, argv, positions);
     const atBorders = this.runner.groupGuard.isMixed ? this.splitAtBorders(client, command, argv, positions) : 'run';
     if (atBorders !== 'run') return atBorders;
     if (command.usesAnyKey && isRerun(client) && this.isOvertaken(client, argv, positions))

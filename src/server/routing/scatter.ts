@@ -6,6 +6,7 @@
  * The parts are not atomic: each is an ordinary command that may fail alone. The client then gets the error of the
  * failed part. If that error would wrongly imply that nothing was changed, the client gets `PARTLY_RUN` instead.
  */
+import { copyOf } from '../../base/bytes.ts';
 import { isRepeated } from '../../base/error-codes.ts';
 import { errorBytes, PARTLY_RUN } from '../../base/errors.ts';
 import { tunable } from '../../base/tunable.ts';
@@ -16,6 +17,7 @@ import { Argv } from '../../resp/argv.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
+import { joinReplies } from './joined-reply.ts';
 
 type RunnerView = Pick<Runner, 'output' | 'placeholderForForwarded' | 'server'>;
 
@@ -53,17 +55,16 @@ export function scatter(
   partOf: (route: Route) => unknown,
 ): void {
   const { output } = runner;
-  const how = command.parts;
   const placeholder = runner.placeholderForForwarded(client, command, argv);
   const step = stepOf(command);
   const name = argv.str(0);
   const byPart = Map.groupBy(routes.keys(), (k) => partOf(routes[k]));
-  const answers = new Array<Buffer>(positions.length);
+  const partOfKey = new Array<number>(positions.length).fill(0);
+  const replies = new Array<Buffer>(byPart.size);
   let open = byPart.size;
   let error: Buffer | null = null;
   let refusals = 0;
-  let sum = 0;
-  let listBytes = 0;
+  let keptBytes = 0;
   // The parts stay out of the slow log, so the whole command enters it here, with the time that its client has waited.
   const { clock, stats } = runner.server;
   const [args, started] = [stats.shorten(argv), clock.monotonic()];
@@ -71,19 +72,18 @@ export function scatter(
     if (--open > 0) return;
     if (!isInternal(client) && !command.skipSlowlog)
       stats.recordSlow({ stat: command.stat, ms: clock.monotonic() - started, args }, client);
-    output.queues.countQueued(client, -listBytes);
+    output.queues.countQueued(client, -keptBytes);
     if (command.write && refusals > 0 && refusals < byPart.size) output.fill(placeholder, errorBytes(PARTLY_RUN));
     else if (error !== null) output.fill(placeholder, error);
-    else if (how === 'ok') output.fill(placeholder, Buffer.from('+OK\r\n'));
-    else if (how === 'sum') output.fill(placeholder, Buffer.from(`:${sum}\r\n`));
-    else output.fill(placeholder, Buffer.concat([Buffer.from(`*${answers.length}\r\n`), ...answers]));
+    else output.fill(placeholder, joinReplies(command.parts!, replies, partOfKey));
   };
   const parts = [...byPart.values()].map((list) => ({
     list,
     argv: Argv.from([name, ...list.flatMap((k) => Array.from({ length: step }, (_, j) => argv.str(positions[k] + j)))]),
   }));
-  for (const part of parts) {
+  for (const [index, part] of parts.entries()) {
     const { list } = part;
+    for (const k of list) partOfKey[k] = index;
     forwardSender.dispatch(
       part.argv,
       client,
@@ -93,31 +93,14 @@ export function scatter(
           error ??= Buffer.from(buf.subarray(start, end));
           const text = buf.latin1Slice(start, end);
           if (isRepeated(text) || text.startsWith('-MISCONF ')) refusals++;
-        } else if (how === 'sum') sum += Number(buf.latin1Slice(start + 1, end - 2));
-        else if (how === 'list') {
-          splitList(buf, start, list, answers);
-          listBytes += end - start;
+        } else {
+          replies[index] = copyOf(buf, start, end);
+          keptBytes += end - start;
           output.queues.countQueued(client, end - start);
         }
         finish();
       },
       routes[list[0]],
     );
-  }
-}
-
-/** Copies the elements of one part's array reply into `answers`, at the indexes that `places` lists. */
-function splitList(buf: Buffer, start: number, places: number[], answers: Buffer[]): void {
-  const line = (at: number) => buf.indexOf(13, at);
-  let at = line(start) + 2;
-  for (const k of places) {
-    const end = line(at) + 2;
-    let stop = end;
-    if (buf[at] === 36) {
-      const n = Number(buf.latin1Slice(at + 1, end - 2));
-      if (n >= 0) stop = end + n + 2;
-    }
-    answers[k] = Buffer.from(buf.subarray(at, stop));
-    at = stop;
   }
 }

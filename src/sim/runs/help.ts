@@ -78,6 +78,7 @@ Other kinds of run:
   --cuts                Like --sessions, but only the links of one node fail, on three, five or seven nodes.
   --moves               Like --sessions, but one node fails while keys enter or leave the colocated set.
   --reads               Checks that no read under a read lease is stale. The seed draws everything else.
+  --splits              Checks that MGET, EXISTS and TOUCH are isolated on six nodes. The seed draws everything else.
   --wait-scenes         Plays the scenes of rare waits and of the ends of connections, and prints their digests.
 
 Features:

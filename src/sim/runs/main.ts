@@ -6,7 +6,7 @@ import { parseArgs } from 'node:util';
 import { TUNABLES } from '../../base/tunable.ts';
 import { timesWaited } from '../../connection/wait-reasons.ts';
 import { show } from '../checkers/history.ts';
-import { problemsOf } from '../checkers/verdict.ts';
+import { problemsOf, type Verdict } from '../checkers/verdict.ts';
 import { USUAL, withShare } from '../clients/workload.ts';
 import type { Limits } from '../faults/limits.ts';
 import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS } from '../faults/nemesis.ts';
@@ -17,6 +17,7 @@ import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { drawReadPlan, runReads } from './read-run.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { drawCutPlan, drawMovePlan, drawSessionPlan, runSessions, type SessionPlan } from './session-run.ts';
+import { drawSplitPlan, runSplits } from './split-run.ts';
 import { playWaitScene, WAIT_SCENES } from './wait-scenes.ts';
 import { startWatchdog } from './watchdog.ts';
 
@@ -42,6 +43,7 @@ interface Asked {
   /** Draws the plan of a run with sessions, or is null for any other run. */
   drawSessions: ((seed: number) => SessionPlan) | null;
   hasReads: boolean;
+  hasSplits: boolean;
   trace: boolean;
   history: string | null;
   /** True if the limits that no run has reached, and the counts of waits, are to be listed. */
@@ -57,7 +59,7 @@ function read(argv: string[]): Asked | null {
       ...{ faults: text, features: text, limits: text, strict: flag, linearizable: flag, mixed: flag, parts: text },
       ...{ direct: text, bursts: text, multi: text, json: text, transfers: text, messages: text, jobs: text },
       ...{ groups: text, regroup: flag, operators: text, trace: flag, history: text, reached: flag },
-      ...{ 'wait-scenes': flag, sessions: flag, cuts: flag, moves: flag, colocate: flag, reads: flag },
+      ...{ 'wait-scenes': flag, sessions: flag, cuts: flag, moves: flag, colocate: flag, reads: flag, splits: flag },
     },
   });
   const range = /^(\d+)(?:-(\d+))?$/.exec(values.seeds ?? values.seed ?? '');
@@ -93,6 +95,7 @@ function read(argv: string[]): Asked | null {
     playsWaitScenes: values['wait-scenes'],
     drawSessions: values.cuts ? drawCutPlan : values.moves ? drawMovePlan : values.sessions ? drawSessionPlan : null,
     hasReads: values.reads,
+    hasSplits: values.splits,
     trace: values.trace,
     history: values.history ?? null,
     listsLimits: values.reached,
@@ -143,6 +146,17 @@ function report(result: RunResult): string {
   return lines.join('\n');
 }
 
+/** Makes one of the runs that have clients and checkers of their own. */
+async function runSpecial({ hasSplits, hasReads, hasCuts }: Asked, seed: number, print?: (line: string) => void) {
+  const play = async <Plan>(plan: Plan, run: (plan: Plan, to: typeof print) => Promise<Verdict[]>) => ({
+    plan,
+    problems: problemsOf(await run(plan, print)),
+  });
+  if (hasSplits) return play(drawSplitPlan(seed), runSplits);
+  if (hasReads) return play(drawReadPlan(seed), runReads);
+  return play((hasCuts ? drawCutPlan : drawSessionPlan)(seed), runSessions);
+}
+
 async function main(argv: string[]): Promise<number> {
   if (argv.includes('--help')) {
     process.stdout.write(HELP);
@@ -172,9 +186,8 @@ async function main(argv: string[]): Promise<number> {
       runs++;
       continue;
     }
-    if (asked.drawSessions !== null || asked.hasReads) {
-      const plan = (asked.drawSessions ?? drawReadPlan)(seed);
-      const problems = problemsOf(await ('trouble' in plan ? runSessions(plan, print) : runReads(plan, print)));
+    if (asked.drawSessions !== null || asked.hasReads || asked.hasSplits) {
+      const { plan, problems } = await runSpecial(asked, seed, print);
       runs++;
       if (problems.length > 0) failed.push(String(seed));
       const shown = [JSON.stringify(plan), ...problems.slice(0, MAX_PROBLEMS_SHOWN)];

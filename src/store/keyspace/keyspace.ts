@@ -34,6 +34,7 @@ import { COUNTED_EXPIRES, RAW, StoredKey, TEXT, USES } from '../memory/stored-ke
 import { TimingWheel } from '../memory/timing-wheel.ts';
 import { UndoLog } from '../memory/undo-log.ts';
 import { Absences } from './absences.ts';
+import type { ChangeNumbers } from './change-numbers.ts';
 import { CommandScope, LEAVES_ON_DEMAND } from './command-scope.ts';
 import { Database, type KeyPlace, NO_LEAVES } from './database.ts';
 import { KeyAccounts } from './key-accounts.ts';
@@ -142,6 +143,8 @@ export class Keyspace {
   readonly catchUpAll: KeyspaceOptions['catchUpAll'];
   readonly stats = new KeyStats();
   readonly remoteChanges = new RemoteChanges();
+  /** Null unless this node answers the parts of split reads (`commands/keys/read-parts`). */
+  changeNumbers: ChangeNumbers | null = null;
 
   readonly clock: HybridClock;
   readonly time: NodeTime;
@@ -338,6 +341,17 @@ export class Keyspace {
     if (o === undefined) this.expectAbsent(shard, db, key, slot);
     else if (uses) this.countObjectUse(o);
     return o?.contextHash() ?? 0;
+  }
+
+  /**
+   * Returns the record or the object of the key buf[start, end), even if the key is expired or a tombstone, or null if
+   * nothing is stored for it. Counts neither a hit nor an access. Throws MISS if the key must be loaded from disk.
+   */
+  inspect(db: Database, buf: Buffer, start: number, end: number, slot: number): RecordAddress | StoredKey | null {
+    const address = this.packed.find(db.index, buf, start, end);
+    if (address !== NOT_PACKED) return address;
+    if (this.isUnknownKey(db, buf, start, end, slot)) return null;
+    return this.shard(db, slot).objects.get(buf.latin1Slice(start, end))!;
   }
 
   /**
@@ -603,6 +617,7 @@ export class Keyspace {
     this.stats.events++;
     this.stats.countIntervals(o.state?.context.size ?? 1 + (o.olderContext?.size ?? 0));
     this.residents.noteDeadline(o);
+    this.changeNumbers?.note(o.key);
     this.listener.onKeyChanged?.(o.db, o.key);
     this.dirtyLists.markObject(o);
     this.listener.watcher?.onKey(o.db, o.key, o.slot, o.type);
@@ -616,6 +631,11 @@ export class Keyspace {
     this.scope.lastRecord = address;
     this.stats.events++;
     if (flags & COUNTED_EXPIRES) this.residents.scheduleExpiryCheck(address, this.packed.deadline(address));
+    this.changeNumbers?.noteBytes(
+      this.packed.bytes(address),
+      this.packed.keyStart(address),
+      this.packed.keyEnd(address),
+    );
     this.listener.onKeyChanged?.(this.packed.db(address), this.packed.key(address));
     this.dirtyLists.markRecord(address, flags);
     this.listener.watcher?.onRecord(address);
