@@ -18,7 +18,9 @@ const NODES = 6;
 const keysOf = (name: string) => Array.from({ length: 5 }, (_, i) => `${name}:${i}`);
 const [COUNTERS, ACCOUNTS, EXPIRING, FLUSHED] = ['counter', 'account', 'expiring', 'flushed'].map(keysOf);
 const TRANSFER = "redis.call('DECRBY', KEYS[1], ARGV[1]) return redis.call('INCRBY', KEYS[2], ARGV[1])";
-const MAX_LINK_MS = 6;
+/** This share of the links is slow, and delays a message by up to `SLOW_LINK_MS`. */
+const SLOW_SHARE = 0.15;
+const SLOW_LINK_MS = 30;
 const MAX_SKEW_MS = 10;
 const READ_THINK_MS = 40;
 const CALM_MS = 1000;
@@ -81,13 +83,13 @@ export async function runSplits(plan: SplitPlan, print?: (line: string) => void)
   return [alive, ...Object.values(clients.verdicts)];
 }
 
-/** Gives each link a delay and each clock an error, so that the parts of a read run at different times. */
+/** Slows some links down and gives each clock an error, so that the parts of a read run at different times. */
 function makeUnequal(cluster: SimCluster, random: SeededRandom): void {
+  const delay = { kind: 'uniform', min: 1, max: SLOW_LINK_MS } as const;
   for (const from of cluster.machines) {
     cluster.skew(from, Math.round(MAX_SKEW_MS * (2 * random.next() - 1)));
     for (const to of cluster.machines) {
-      const delay = { kind: 'uniform', min: 0.2, max: 0.3 + MAX_LINK_MS * random.next() ** 2 } as const;
-      if (from !== to) cluster.network.setFaults(from.host, to.host, { ...CALM, delay });
+      if (random.next() < SLOW_SHARE) cluster.network.setFaults(from.host, to.host, { ...CALM, delay });
     }
   }
 }
