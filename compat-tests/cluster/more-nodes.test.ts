@@ -2,6 +2,7 @@
 /** With more nodes than copies no node has all keys, but each answers for the whole cluster. */
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
+import type { Redis } from 'ioredis';
 import { longTest } from '../../src/sim/effort.ts';
 import { freshDirectory, removeDirectory } from '../harness/directories.ts';
 import { sharedNodes, startNodes } from '../harness/start.ts';
@@ -69,20 +70,29 @@ longTest('a cache that has room for its keys evicts none when one node reads the
   for (const node of nodes) assert.equal((await node.info('stats')).get('evicted_keys'), '0');
 });
 
-longTest('MGET with leases counts as a use of each key', async () => {
+/** Reads half of the keys in a split read, and the others in a transaction, which takes leases. */
+async function readBothWays(client: Redis, keys: string[]): Promise<void> {
+  await client.mget(keys.slice(0, keys.length / 2));
+  await client
+    .multi()
+    .mget(keys.slice(keys.length / 2))
+    .exec();
+}
+
+longTest('MGET over several coordinators counts as a use of each key', async () => {
   const client = await (await fourNodes()).nodes[0].connect();
   const keys = Array.from({ length: 50 }, (_, i) => `leased:${i}`);
   for (const key of keys) await client.set(key, 'value');
   await sleep(IDLE_SECONDS * 1000);
   const readAt = performance.now();
-  await client.mget(keys);
+  await readBothWays(client, keys);
   for (const key of keys) {
     const idle = Number(await client.object('IDLETIME', key));
     assert.ok(idle < IDLE_SECONDS + Math.floor((performance.now() - readAt) / 1000), `${key}: ${idle} s`);
   }
 });
 
-longTest('MGET with leases invalidates a cached key only when it has changed', async () => {
+longTest('MGET over several coordinators invalidates a cached key only when it has changed', async () => {
   const { nodes } = await fourNodes();
   const keys = Array.from({ length: 40 }, (_, i) => `cached:${i}`);
   for (const key of keys) await nodes[1].call('SET', key, 'old');
@@ -94,7 +104,7 @@ longTest('MGET with leases invalidates a cached key only when it has changed', a
     await receiver.subscribe('__redis__:invalidate');
     receiver.on('message', (_, key) => heard.push(String(key)));
     await sleep(500);
-    await reader.mget(keys);
+    await readBothWays(reader, keys);
     await sleep(500);
     assert.equal(heard.join(), '');
     for (const key of keys) await nodes[1].call('SET', key, 'new');

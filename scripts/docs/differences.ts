@@ -71,6 +71,7 @@ export const CORNERS: Topics = {
   ],
   'Commands on several keys': [
     'Commands on several keys, transactions and scripts run on one node, which acquires leases on the keys of other coordinators. That costs one or two more round trips.',
+    'Outside of transactions and scripts, `MGET`, `EXISTS` and `TOUCH` are *split reads*, which ask all coordinators at once and are isolated without leases. Such a read is repeated if one of its keys has just changed, and takes leases [if that does not help](LIMITS.md#clusters-and-sites). Each repetition counts in `keyspace_hits` and `keyspace_misses`.',
     "`DEL`, `UNLINK`, `TOUCH`, `MGET`, `MSET` and `EXISTS` run in parts if their keys lie on both sides of a [group](../GROUPS.md)'s border. All but `MSET` also do so if they have several coordinators and [very many or very large keys](LIMITS.md#clusters-and-sites). One part may fail, and a reader may see one key changed and another not yet.",
     'Commands on a leased key wait. If the lease holder is paused, they wait for up to three seconds.',
     'When two commands need the same leases, the older one goes first. A command that has to give way again and again gets `TRYAGAIN`.',
@@ -130,7 +131,7 @@ export const CORNERS: Topics = {
   Statistics: [
     '`MONITOR` and `INFO commandstats` show a command on the node that its client is connected to. They leave out what a script calls on another node.',
     '`INFO commandstats` counts a command as a call that has failed, and not as rejected, if another node has refused it. The same holds for a `DEBUG` or `MODULE` command that is not allowed.',
-    '`SLOWLOG` records a slow command on the node that ran it.',
+    '`SLOWLOG` records a slow command on the node that ran it. A split read enters the log of the node that its client is connected to, with the time that all coordinators have spent on it.',
     '`INFO` counts an expired or unlinked key on the node that removes it.',
   ],
 };

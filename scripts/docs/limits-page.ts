@@ -21,6 +21,7 @@ import * as bloomFilter from '../../src/commands/bloom/filter.ts';
 import * as bloomSettings from '../../src/commands/bloom/settings.ts';
 import * as editor from '../../src/commands/json/editor.ts';
 import * as places from '../../src/commands/json/places.ts';
+import * as readParts from '../../src/commands/keys/read-parts.ts';
 import * as scan from '../../src/commands/keys/scan.ts';
 import * as scriptRun from '../../src/commands/scripting/script-run.ts';
 import * as definitions from '../../src/commands/search/definitions.ts';
@@ -62,6 +63,7 @@ import * as retries from '../../src/server/forwarding/retry-policy.ts';
 import * as plan from '../../src/server/memory-plan.ts';
 import * as groupCommands from '../../src/server/routing/group-commands.ts';
 import * as scatter from '../../src/server/routing/scatter.ts';
+import * as splitReads from '../../src/server/routing/split-reads.ts';
 import * as openCursors from '../../src/services/keyspace/open-cursors.ts';
 import { KEEP_MS, MAX_KEPT_BYTES } from '../../src/services/pubsub/kept-messages.ts';
 import * as answers from '../../src/services/search/answers.ts';
@@ -432,6 +434,16 @@ const clusters = () => [
     ["characters of a node's host, zone or address", count(layout.MAX_MEMBER_FIELD_CHARS), 'an error'],
     ["addresses of one seed's name", count(seeds.MAX_ADDRESSES), 'the others are not dialled'],
     ['a forwarded command, or its reply', size(base.MAX_MESSAGE_BYTES), 'an error'],
+    [
+      'an `MGET`, `EXISTS` or `TOUCH` over several coordinators, without leases',
+      `${count(splitReads.MAX_FAILED_ROUNDS.usual)} rounds that meet a change, and ${size(readParts.MAX_PART_BYTES.usual)} of values from one node`,
+      'it takes leases',
+    ],
+    [
+      'such reads in flight on one connection',
+      count(splitReads.MAX_OPEN_READS.usual),
+      'the next command waits for them',
+    ],
     [
       'a `DEL`, `UNLINK`, `MGET`, `EXISTS` or `TOUCH` over several coordinators',
       `${count(scatter.MAX_LEASED_KEYS.usual)} keys, and ${size(leases.MAX_SMALL_LEASE_BYTES.usual)} to fetch from one node or disk`,

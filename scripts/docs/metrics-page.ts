@@ -20,7 +20,7 @@ const TOPICS = [
   ['The ring', 'dynamo', 'A partition is a range of slots, and is the unit in which nodes hold keys.'],
   ['Commands', 'dynamo', "A node runs a command itself, or forwards it to the coordinator of the command's key."],
   ['Leases', 'dynamo',
-    'A command whose keys have several coordinators runs on one node, which acquires leases on the other keys. The names of these fields call a lease a "lend".'],
+    'A command whose keys have several coordinators runs on one node, which acquires leases on the other keys. A split read usually needs none. The names of these fields call a lease a "lend".'],
   ['Replication', 'dynamo', 'In a healthy cluster, `acks_with_news`, `writes_undone` and `reruns` stay at 0.'],
   ['Repair', 'dynamo',
     'A replica that has missed writes gets them through hints, read repair, and anti-entropy, which compares the Merkle trees of two replicas.'],

@@ -8,6 +8,8 @@ import { longTest, test } from '../../effort.ts';
 import { GroupScene } from '../../scenes/group-scene.ts';
 
 const ROUNDS = 40;
+/** A read of several keys takes less than this many ms. */
+const READ_MS = 15;
 
 for (const [nodes, coordinators] of [
   [4, 'auto'],
@@ -28,6 +30,8 @@ for (const [nodes, coordinators] of [
         };
         const watchers = ['MGET', 'EXISTS', 'TOUCH'].map(watch);
         assert.equal(await s.call(at(0), 'MSET', ...keys.flatMap((key) => [key, 1])), 'OK');
+        // A read that the write has held up needs another round, and would never see the keys before their removal.
+        if (round % 2 === 1) await s.time.sleep(READ_MS);
         const removed = await Promise.all([s.call(at(1), 'DEL', ...keys), s.call(at(2), 'UNLINK', ...keys)]);
         isOver = true;
         await Promise.all(watchers);
@@ -75,7 +79,7 @@ longTest('a node owes nothing for the copies of leases, but does for the keys th
     const keys = Array.from({ length: 40 }, (_, i) => `k${i}`);
     for (const key of keys) await s.call(s.machines[0], 'SET', key, 1);
     await s.time.sleep(3000);
-    await s.call(s.machines[0], 'MGET', ...keys);
+    await s.call(s.machines[0], 'EVAL_RO', "return redis.call('MGET', unpack(KEYS))", keys.length, ...keys);
     await s.time.waitFor('a node has taken copies', () => strays() > 0, 1000, 5);
     assert.equal(owed(), 0);
     await s.stop(s.machines[3]);
