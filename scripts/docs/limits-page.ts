@@ -7,6 +7,7 @@ import * as base from '../../src/base/limits.ts';
 import * as toolConnection from '../../src/cli/client/connection.ts';
 import * as local from '../../src/cli/local.ts';
 import * as capacity from '../../src/cli/proxy/capacity.ts';
+import { UNASKED_BYTES, UNASKED_KEYS } from '../../src/cluster/colocation/colocator.ts';
 import * as listChanges from '../../src/cluster/consensus/list-changes.ts';
 import * as receipts from '../../src/cluster/consensus/receipt-table.ts';
 import * as groupRequests from '../../src/cluster/consensus/requests.ts';
@@ -43,6 +44,7 @@ import * as cmsgpack from '../../src/lua/cmsgpack.ts';
 import * as luaReplies from '../../src/lua/replies.ts';
 import * as http from '../../src/platform/net/http.ts';
 import * as tls from '../../src/platform/net/tls.ts';
+import { MAX_COLOCATED_PREFIXES } from '../../src/ring/colocation.ts';
 import * as keyGroups from '../../src/ring/key-groups.ts';
 import * as layout from '../../src/ring/layout.ts';
 import * as columns from '../../src/search/aggregation/columns.ts';
@@ -420,11 +422,17 @@ const groups = () => [
       count(groupList.MAX_FORMER_LISTS),
       'the list counts as a request',
     ],
+    ['[colocated prefixes](../GROWING.md#colocated-keys)', count(MAX_COLOCATED_PREFIXES), 'an error'],
+    [
+      'keys that are colocated unasked',
+      `${count(UNASKED_KEYS)}, with ${bytes(UNASKED_BYTES)}`,
+      'the node that would end the lead waits',
+    ],
   ]),
   paragraph(`A group's name has up to 64 letters, digits, \`.\`, \`-\` and \`_\`. A prefix has no spaces, and must
     not match keys of another group. A command gets \`-TRYAGAIN\` or \`it may have run\` after about 2 s
     without a majority. During a change of the list, commands wait for the first 2 s of a move into or out of a group,
-    and for the first 10 s if ordinary keys make room for one. They then get \`-TRYAGAIN\`.`),
+    and for the first 10 s if ordinary keys make room for one, or enter or leave the colocated set. They then get \`-TRYAGAIN\`.`),
 ];
 
 const clusters = () => [

@@ -30,7 +30,7 @@ const WORDS: Record<Cause, { did: string; counted: [string, string]; advice: str
   borrowing: {
     did: 'waited for leases on keys of other nodes',
     counted: ['command', 'commands'],
-    advice: 'give keys that are used together one {hash tag}, or declare a group',
+    advice: 'colocate the keys that are used together (docs/GROWING.md)',
   },
 };
 

@@ -4,11 +4,11 @@
  * Without a lead, a joint command costs 3 to 20 times as much as it does within one slot. But the set has only one
  * coordinator, so the other commands on its keys gain nothing from more nodes. The two costs meet at a few percent.
  */
-import type { PrefixCount } from './prefix-counts.ts';
+import { ENDS_SEGMENT, type PrefixCount } from './prefix-counts.ts';
 
 /** A prefix is wanted if this share of its commands is joint, and these have reached this rate a second. */
 const JOINT_SHARE = 1 / 50;
-const JOINT_RATE = 10;
+const JOINT_RATE = 5;
 /** Fewer samples of joint commands decide nothing. */
 const LEAST_SAMPLES = 60;
 /** A prefix is not taken as a whole if a longer one, whose keys are used alone, has this share of its commands. */
@@ -24,12 +24,10 @@ export function wantedPrefixes(ofMembers: readonly (readonly PrefixCount[])[]): 
     return { prefix, commands: sum('commands'), isJoint, isWanted };
   });
   const lone = counts.filter(({ isJoint }) => !isJoint);
-  const wanted = counts
-    .filter(({ isWanted }) => isWanted)
-    .filter(
-      ({ prefix, commands }) => !lone.some((x) => x.prefix.startsWith(prefix) && x.commands >= LONE_SHARE * commands),
-    )
-    .map(({ prefix }) => prefix);
+  // No longer prefix could stand in for one that is a whole name, such as that of a queue.
+  const isDivided = (prefix: string, commands: number) =>
+    ENDS_SEGMENT.test(prefix) && lone.some((x) => x.prefix.startsWith(prefix) && x.commands >= LONE_SHARE * commands);
+  const wanted = counts.filter((x) => x.isWanted && !isDivided(x.prefix, x.commands)).map(({ prefix }) => prefix);
   // A prefix sorts directly before those that it covers.
   const shortest: string[] = [];
   for (const prefix of wanted.sort())

@@ -24,6 +24,9 @@ export const MAX_SAMPLED_KEYS = 32;
 const MAX_SEGMENTS = 3;
 const MAX_PREFIX_BYTES = 64;
 
+const SEGMENTS = /[^:|./-]*[:|./-]|[^:|./-]+/g;
+export const ENDS_SEGMENT = /[:|./-]$/;
+
 export interface PrefixCount {
   /** The prefix as text. */
   readonly prefix: string;
@@ -126,7 +129,7 @@ const newCount = (prefix: string) => ({ prefix, commands: 0, joint: 0, samples: 
  */
 export function prefixesOf(key: string): string[] {
   const part = hashedPartOf(key);
-  const segments = part.slice(0, MAX_PREFIX_BYTES).match(/[^:|./-]*[:|./-]|[^:|./-]+/g) ?? [];
+  const segments = part.slice(0, MAX_PREFIX_BYTES).match(SEGMENTS) ?? [];
   const prefixes: string[] = [];
   for (const [i, segment] of segments.slice(0, MAX_SEGMENTS).entries()) {
     if (i > 0 && segments[i - 1].length > 1 && /\d/.test(segment)) break;

@@ -59,12 +59,14 @@ export class MovingKeys {
     // Only the sender knows whether an earlier attempt of a forwarded command may have run. But it does not know the
     // keys that a run has discovered here, and would send the command again at once. A step is short, so
     // that is better than an error.
-    const hasSender = isForwarded(client) || (move.isStep && isInternal(client) && client.isFromSender);
+    const isRequeued = move.isStep && isInternal(client) && client.isFromSender;
+    const hasSender = isForwarded(client) || (isRequeued && client.replyPlaceholder !== null);
     if (hasSender && !isRerun(client) && (client.progress === null || move.isStep)) {
       this.routing!.forwardReceiver.sendBack(client as InternalClient);
       return 'forward';
     }
-    if (wasAdmitted || waitMs <= 0) return runner.refuseNow(client, KEYS_MOVING);
+    // This node's own sender repeats a command without a connection at once, so such a command waits here.
+    if ((wasAdmitted && !isRequeued) || waitMs <= 0) return runner.refuseNow(client, KEYS_MOVING);
     client.routing.hasQuorumRead = false;
     this.waiting.set(client, runner.suspend(client, argv, 'moving_keys'));
     this.timer ??= runner.timers.after(Math.ceil(waitMs), () => this.retryAll());

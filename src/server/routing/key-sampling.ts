@@ -30,7 +30,7 @@ export class KeySampling {
       this.keys = null;
     }
     if (!command.keyed) return;
-    const needsNoLeases = command.onlyKey > 0 || ['mget', 'exists', 'touch'].includes(command.name);
+    const needsNoLeases = command.onlyKey > 0 || command.isSplitRead || command.isReadPart;
     const sampler = needsNoLeases ? counts.ofOthers : counts.ofJoint;
     if (!sampler.isDue()) return;
     const positions = runner.table.keyPositions(command.spec, argv) ?? [];

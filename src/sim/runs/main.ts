@@ -147,14 +147,14 @@ function report(result: RunResult): string {
 }
 
 /** Makes one of the runs that have clients and checkers of their own. */
-async function runSpecial({ hasSplits, hasReads, hasCuts }: Asked, seed: number, print?: (line: string) => void) {
+async function runSpecial({ hasSplits, hasReads, drawSessions }: Asked, seed: number, print?: (line: string) => void) {
   const play = async <Plan>(plan: Plan, run: (plan: Plan, to: typeof print) => Promise<Verdict[]>) => ({
     plan,
     problems: problemsOf(await run(plan, print)),
   });
   if (hasSplits) return play(drawSplitPlan(seed), runSplits);
   if (hasReads) return play(drawReadPlan(seed), runReads);
-  return play((hasCuts ? drawCutPlan : drawSessionPlan)(seed), runSessions);
+  return play(drawSessions!(seed), runSessions);
 }
 
 async function main(argv: string[]): Promise<number> {
