@@ -131,6 +131,7 @@ longTest('nodes are upgraded one by one, and go back', { skip }, async (t) => {
   };
 
   await upgrade(cluster.node(0));
+  await assert.rejects(cluster.node(0).call('DYNAMO', 'GROUPS', 'COLOCATE', 'h'), /still runs the previous release/);
   await checkMessages(cluster.nodes);
   await hasSession();
   await checkWrites(cluster.nodes);
@@ -169,6 +170,10 @@ longTest('nodes are upgraded one by one, and go back', { skip }, async (t) => {
   await cluster.node(0).call('FT.DROPINDEX', 'gone');
   await succeeds('group', 'add', 'locks', 'lock:', ...cluster.node(0).at);
   await cluster.node(0).call('SET', 'lock:a', 'mine');
+  await succeeds('group', 'colocate', 'h', ...cluster.node(0).at);
+  // These are the first steps of the way back.
+  await cluster.node(0).call('CONFIG', 'SET', 'colocate-auto', 'no');
+  await succeeds('group', 'spread', ...cluster.node(0).at);
   for (const node of cluster.nodes) await goBack(node);
   assert.equal(await cluster.node(0).call('GETDEL', 'lock:a'), 'mine');
   for (const names of await cluster.callAll('FT._LIST')) assert.deepEqual((names as string[]).sort(), ['i', 'j', 'k']);

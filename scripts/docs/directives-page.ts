@@ -52,6 +52,7 @@ const FORMS = new Map<forms.Form, string>([
   [forms.outputLimits, '`CLASS HARD SOFT SECONDS`, where the class is `normal`, `replica` or `pubsub`'],
   [forms.keyspaceEvents, "Redis's letters for classes of events, such as `KEA`"],
   [forms.percentiles, 'numbers from 0 to 100'],
+  [forms.colocatedPrefixes, '`PREFIX [PREFIX ...]`'],
   [forms.keyGroups, '`NAME PREFIX [PREFIX ...]`'],
   [forms.siteName, 'up to 64 letters, digits, dots, hyphens and underscores'],
   [forms.siteAddress, '`HOST` or `HOST:PORT`'],

@@ -425,7 +425,7 @@ const groups = () => [
     ['[colocated prefixes](../GROWING.md#colocated-keys)', count(MAX_COLOCATED_PREFIXES), 'an error'],
     [
       'keys that are colocated unasked',
-      `${count(UNASKED_KEYS)}, with ${bytes(UNASKED_BYTES)}`,
+      `${count(UNASKED_KEYS)}, with ${size(UNASKED_BYTES)}`,
       'the node that would end the lead waits',
     ],
   ]),

@@ -85,7 +85,7 @@ export function showChange({ out, server, keys }: CommandContext): void {
   const { goal, step, onlyMakesRoom, waitsFor, obstacle, movedCopies, strayCopies, outcome } =
     server.listChanges.status;
   const { steps = 0 } = new KeyGroups(goal ?? '').colocation.passage ?? {};
-  const { done = 0 } = keys.groups.colocation.passage ?? {};
+  const done = keys.groups.colocation.passage?.done ?? (keys.groups.text === listAtEnd(goal ?? '') ? steps : 0);
   const ending = outcome === null ? 'none' : outcome.why === null ? 'finished' : 'abandoned';
   replyValue(out, {
     list: bytesOf(keys.groups.text),
