@@ -539,7 +539,7 @@ export class MerkleTrees {
 
   /**
    * Adds the keys of a bucket to its new leaves, each with the term by which the tree counts it. A key that is written
-   * and unloaded during the read of its page may be miscounted. The leaves then do not add up, and the tree rejects them.
+   * and unloaded during the read of its page may be miscounted. The tree then rejects the leaves.
    */
   private async fill(p: number, leaves: Leaves): Promise<void> {
     while (!leaves.isFilled && !this.isStopped && this.isReady(p)) {

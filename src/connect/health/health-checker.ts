@@ -15,7 +15,7 @@ import { type Health, healthOf, isGood, isLeadless, preferredId, preferredOf, ST
 
 /** The interval between two requests on a probe, in ms. */
 const PROBE_MS = 200;
-/** During an alarm a host gets a new probe this many ms after the last one has failed, and otherwise after `CALM_MS`. */
+/** A host gets a new probe this many ms after the last one has failed, or after `CALM_MS` if there is no alarm. */
 const REPROBE_MS = 500;
 const CALM_MS = 2000;
 /**

@@ -7,7 +7,7 @@
  * names go into a short run, which is merged into the long run when it has grown. The names of removed keys stay until
  * the shard discards the whole order.
  *
- * Sorting a million names takes about a second, so the work is a merge sort in steps, between which the shard may change.
+ * Sorting a million names takes about a second, so it is a merge sort in steps, between which the shard may change.
  */
 import { tunable } from '../../base/tunable.ts';
 import { positionOf } from '../../ring/position.ts';

@@ -128,7 +128,7 @@ export class Shard {
   }
 
   /**
-   * Takes a step towards `inOrder` in a large shard, and returns true. Returns false once `inOrder` would not take long.
+   * Takes a step towards `inOrder` in a large shard, and returns true. Returns false once `inOrder` is cheap.
    */
   sortStep(): boolean {
     return LARGE_SHARD_KEYS.isExceededBy(this.size) && this.keyOrder().step();
@@ -162,7 +162,7 @@ export class Shard {
     }
   }
 
-  /** Frees the sorted key names when memory is short. A large shard keeps them, since each scan would sort them anew. */
+  /** Frees the sorted key names when memory is short. A large shard keeps them, or each scan would sort anew. */
   shedOrder(): void {
     if (this.order !== null && !LARGE_SHARD_KEYS.isExceededBy(this.size)) this.discardOrder();
   }

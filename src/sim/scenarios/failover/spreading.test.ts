@@ -1,5 +1,5 @@
 // @isolation simulated
-/** Where the parties of the client core go while a cluster has no lead, and that they stay together while it has one. */
+/** The parties of the client core spread while a cluster has no lead, and stay together while it has one. */
 import assert from 'node:assert/strict';
 import { Backend } from '../../../connect/core/backend.ts';
 import { Party } from '../../../connect/health/choice.ts';
