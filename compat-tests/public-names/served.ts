@@ -213,6 +213,7 @@ async function groups(survey: Survey): Promise<void> {
   const node = await survey.start({
     'cluster-port': await freePort(),
     'linearizable-keys': 'locks lock:',
+    'colocated-keys': 'queue:',
   });
   await says(node, 'DYNAMO GROUPS', /serving/);
   await survey.monitoring('groups', node, /^dynamo group/);

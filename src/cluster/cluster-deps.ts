@@ -7,9 +7,9 @@ import type { TlsOptions, Transport } from '../ports/transport.ts';
 import type { KeyGroup } from '../ring/key-groups.ts';
 import type { Store } from '../store/store.ts';
 import type { Secrets } from './bus/credentials.ts';
-import type { ListChanges } from './consensus/list-changes.ts';
 import type { AddressOptions } from './discovery/own-address.ts';
 import type { Tick } from './events/cluster-events.ts';
+import type { ListChanges } from './list/list-changes.ts';
 import type { ClusterPast, MembershipOptions } from './membership/membership-deps.ts';
 import type { RouteOptions } from './replication/routes.ts';
 

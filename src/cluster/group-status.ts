@@ -8,8 +8,8 @@ import type { Peers } from './bus/peers.ts';
 import type { HungPart } from './consensus/disk-watch.ts';
 import type { Group } from './consensus/group.ts';
 import type { Groups } from './consensus/groups.ts';
-import type { ListChanges } from './consensus/list-changes.ts';
 import type { Voter } from './consensus/protocol.ts';
+import type { ListChanges } from './list/list-changes.ts';
 import type { Ring } from './membership/ring-state.ts';
 
 /** The part of `Cluster` that the groups' status is read from. */

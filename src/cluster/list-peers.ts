@@ -1,5 +1,5 @@
 /**
- * Connects a change of the list of key groups (`consensus/list-changes`) to the cluster. It carries the reports, says
+ * Connects a change of the list of key groups (`list/list-changes`) to the cluster. It carries the reports, says
  * what stands in the way of a change, and tells when the work of each step is done on this node.
  */
 
@@ -14,12 +14,12 @@ import type { CallError, Rpc } from './bus/rpc.ts';
 import { ASK_SURVEY } from './bus/rpc-types.ts';
 import type { ClusterDeps } from './cluster-deps.ts';
 import type { Groups } from './consensus/groups.ts';
-import type { ListChanges } from './consensus/list-changes.ts';
-import type { ListReport, Members } from './consensus/list-members.ts';
-import { type Survey, surveyRows } from './consensus/list-plan.ts';
 import type { MessageHandlers } from './events/message-handlers.ts';
 import type { OtherSites } from './events/other-sites.ts';
 import { groupStatuses } from './group-status.ts';
+import type { ListChanges } from './list/list-changes.ts';
+import type { ListReport, Members } from './list/list-members.ts';
+import { type Survey, surveyRows } from './list/list-plan.ts';
 import type { Membership } from './membership/membership.ts';
 import type { Ring } from './membership/ring-state.ts';
 import type { Readiness } from './readiness/readiness.ts';

@@ -1,7 +1,7 @@
 /** The `Server` interface, through which commands reach the node's services without importing `src/server`. */
 
 import type { Cluster } from '../cluster/cluster.ts';
-import type { ListChanges } from '../cluster/consensus/list-changes.ts';
+import type { ListChanges } from '../cluster/list/list-changes.ts';
 import type { Config } from '../config/config.ts';
 import type { AclLog } from '../connection/acl-log.ts';
 import type { Client } from '../connection/client.ts';

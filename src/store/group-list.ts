@@ -3,7 +3,7 @@
  * decides what the directive `linearizable-keys` means at a start.
  *
  * The directive founds the list. Later it counts as a *request* only if it differs from the directive at the previous
- * start, and from every list that an online change (`cluster/consensus/list-changes`) has replaced. So an outdated
+ * start, and from every list that an online change (`cluster/list/list-changes`) has replaced. So an outdated
  * configuration file undoes nothing. The directive `colocated-keys` counts here only at a node's first start, because
  * the set is changed while the cluster serves (`server/follow-group-list`).
  */
@@ -48,7 +48,7 @@ export interface Vote {
   readonly goal: string;
   readonly to: string;
   readonly members: readonly string[];
-  /** The member that this node has stopped waiting for (`cluster/consensus/list-votes`). */
+  /** The member that this node has stopped waiting for (`cluster/list/list-votes`). */
   readonly without?: string | undefined;
 }
 

@@ -116,7 +116,7 @@ export class Store {
   readonly loss: DataLoss;
   readonly regrouper: Regrouper;
   /**
-   * The stored list of key groups, as the start has left it. `cluster/consensus/list-changes` keeps it from then on.
+   * The stored list of key groups, as the start has left it. `cluster/list/list-changes` keeps it from then on.
    */
   readonly groupListAtStart: GroupList;
   /** The number of backups that are being made. */

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseConfigText } from '../../config/config.ts';

@@ -249,7 +249,7 @@ export const ROLL_CALL = message(59, nothing);
 export const GROUP = 60;
 /** Forwards a command on a key group like FORWARD_IN_ORDER, with an id that makes the command safe to retry. */
 export const FORWARD_TO_GROUP = 61;
-/** Reports the sender's list of key groups, and its step in a change of that list (`consensus/list-changes`). */
+/** Reports the sender's list of key groups, and its step in a change of that list (`list/list-changes`). */
 export const GROUP_LIST = message(62, json);
 /**
  * Carries a frame like REPLICATE, for whose ACK no reply waits. That ACK may travel with a later message, and the

@@ -238,7 +238,7 @@ export const TELL_STOPPING = rpc(53, nothing, nothing);
 export const ASK_REPEAT = rpc(54, u53, optional(struct({ subjects: list(str), reply: optional(str) })));
 /** Asks the receiver to end the script or function that it has paused (`services/scripting/scripts`). */
 export const ASK_KILL = rpc(56, bool, optional(str));
-/** Asks what a change of the list of key groups would move (`cluster/consensus/list-plan`). */
+/** Asks what a change of the list of key groups would move (`cluster/list/list-plan`). */
 export const ASK_SURVEY = rpc(57, json, json);
 /** Asks how the receiver's commands use the prefixes of keys (`cluster/colocation/prefix-counts`). */
 export const ASK_PREFIX_COUNTS = rpc(100, nothing, json);

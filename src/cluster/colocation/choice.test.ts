@@ -1,3 +1,4 @@
+// @isolation simulated
 /** The keys of the libraries were recorded with `MONITOR` while each ran 100 jobs or requests. A `#` stands for an id. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -13,7 +13,7 @@ import type { Store } from '../../store/store.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import { ASK_PREFIX_COUNTS } from '../bus/rpc-types.ts';
-import type { ListChanges } from '../consensus/list-changes.ts';
+import type { ListChanges } from '../list/list-changes.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import { wantedPrefixes } from './choice.ts';
 import { type PrefixCount, PrefixCounts } from './prefix-counts.ts';

@@ -8,9 +8,9 @@ import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import type { Tick } from '../events/cluster-events.ts';
 import type { OtherSites } from '../events/other-sites.ts';
+import type { ListChanges } from '../list/list-changes.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import type { AntiEntropy } from '../repair/anti-entropy.ts';
-import type { ListChanges } from './list-changes.ts';
 
 export interface GroupDeps {
   store: Store;

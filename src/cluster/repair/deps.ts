@@ -40,7 +40,7 @@ export interface RepairDeps extends BasicPorts {
   hasWork: (p: number) => boolean;
   /** Returns true if this node holds a lease on the key for a pending command. Such a key must not be handed off. */
   holdsLease: (place: KeyPlace) => boolean;
-  /** The state of a change of the list of key groups (`cluster/consensus/list-changes`). */
+  /** The state of a change of the list of key groups (`cluster/list/list-changes`). */
   listChanges: {
     readonly isPlacementInDoubt: boolean;
     readonly isHandingOver: boolean;

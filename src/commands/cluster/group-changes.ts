@@ -5,7 +5,7 @@
  */
 
 import { GrammeError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import type { ListPlan } from '../../cluster/consensus/list-plan.ts';
+import type { ListPlan } from '../../cluster/list/list-plan.ts';
 import { bytesOf, textOf } from '../../config/file-text.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { KeyGroups } from '../../ring/key-groups.ts';

@@ -1,5 +1,5 @@
 /**
- * Holds back the commands on keys that are moving into or out of a group or the colocated set (`cluster/consensus/list-changes`), and
+ * Holds back the commands on keys that are moving into or out of a group or the colocated set (`cluster/list/list-changes`), and
  * the commands that need all keys. They wait for the end of the move, and get `-TRYAGAIN` once it has lasted too long.
  * A waiting command delays the later commands of its connection, so that limit is short.
  *

@@ -2,7 +2,7 @@
  * The part of a random run in which the list of key groups changes (the feature `regroup`). It starts and stops the
  * operator, the ballast, the onlookers and the watch together, and gives their verdicts.
  */
-import { hasReached, STEPS } from '../../cluster/consensus/list-members.ts';
+import { hasReached, STEPS } from '../../cluster/list/list-members.ts';
 import type { Window } from '../checkers/order.ts';
 import type { Verdict } from '../checkers/verdict.ts';
 import { Ballast, FLUSHED_DATABASE } from '../clients/ballast.ts';

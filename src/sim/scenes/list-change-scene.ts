@@ -1,7 +1,7 @@
 /** A simulated cluster whose list of groups is changed while clients work, for the scenes about such changes. */
 
 import assert from 'node:assert/strict';
-import type { ListChanges } from '../../cluster/consensus/list-changes.ts';
+import type { ListChanges } from '../../cluster/list/list-changes.ts';
 import { slotOf } from '../../ring/slots.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
 import { GroupScene } from './group-scene.ts';

@@ -1,6 +1,6 @@
 /** A scene in which the list of groups changes, and which the checkers of random runs with such changes judge too. */
 import assert from 'node:assert/strict';
-import { hasReached, type Step } from '../../cluster/consensus/list-members.ts';
+import { hasReached, type Step } from '../../cluster/list/list-members.ts';
 import { problemsOf } from '../checkers/verdict.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
 import { Scene } from '../scene.ts';

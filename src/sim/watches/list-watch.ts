@@ -7,7 +7,7 @@
  */
 
 import { KEYS_MOVING } from '../../base/errors.ts';
-import { hasReached } from '../../cluster/consensus/list-members.ts';
+import { hasReached } from '../../cluster/list/list-members.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
 import type { GrammeServer } from '../../server/server.ts';
 import type { Window } from '../checkers/order.ts';

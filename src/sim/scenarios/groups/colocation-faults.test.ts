@@ -2,7 +2,7 @@
 /** One member fails at each point of a step of the colocated set. The step's keys must be served again within seconds. */
 
 import assert from 'node:assert/strict';
-import { STEPS, type Step } from '../../../cluster/consensus/list-members.ts';
+import { STEPS, type Step } from '../../../cluster/list/list-members.ts';
 import { problemsOf } from '../../checkers/verdict.ts';
 import { bulkSeeds, laterTest, longTest, releaseTest, test } from '../../effort.ts';
 import { drawPlan } from '../../runs/plan.ts';

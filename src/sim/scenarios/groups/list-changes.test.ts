@@ -2,7 +2,7 @@
 /** The list of groups changes while the cluster serves: the keys follow, and all other keys are served throughout. */
 
 import assert from 'node:assert/strict';
-import { hasReached, STEPS } from '../../../cluster/consensus/list-members.ts';
+import { hasReached, STEPS } from '../../../cluster/list/list-members.ts';
 import { cases, longTest, scaledTest, test } from '../../effort.ts';
 import { assertCountsUp } from '../../scenes/group-scene.ts';
 import { BYSTANDER, ListChangeScene } from '../../scenes/list-change-scene.ts';

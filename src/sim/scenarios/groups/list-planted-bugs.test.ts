@@ -6,7 +6,7 @@
 
 import assert from 'node:assert/strict';
 import type { Break } from '../../../base/planted-bugs.ts';
-import { planOf } from '../../../cluster/consensus/list-plan.ts';
+import { planOf } from '../../../cluster/list/list-plan.ts';
 import { KeyGroups } from '../../../ring/key-groups.ts';
 import type { ClusterOptions, Machine } from '../../cluster.ts';
 import { longTest, test } from '../../effort.ts';
