@@ -33,7 +33,7 @@ const RUN_MS = 1_200_000;
 /** In these episodes coordinators hand their partitions over. */
 const CHANGES = ['restart', 'join', 'leave'] as const;
 /** In these, writes are rolled back and parts are sent again. */
-const FAILURES = ['kill', 'pause', 'isolate'] as const;
+const FAILURES = ['kill', 'pause', 'isolate', 'rollback'] as const;
 type Episode = (typeof CHANGES)[number] | (typeof FAILURES)[number];
 
 export interface SplitPlan {
@@ -96,7 +96,8 @@ function makeUnequal(cluster: SimCluster, random: SeededRandom): void {
 
 async function play(cluster: SimCluster, random: SeededRandom, episode: Episode): Promise<void> {
   const { network, time } = cluster;
-  const [victim] = cluster.homes(random.pick(COUNTERS));
+  const counter = random.pick(COUNTERS);
+  const [victim, ...replicas] = cluster.homes(counter);
   const others = cluster.machines.filter((machine) => machine !== victim).map(({ host }) => host);
   const episodes: Record<Episode, () => unknown> = {
     restart: () => cluster.stop(victim),
@@ -105,6 +106,11 @@ async function play(cluster: SimCluster, random: SeededRandom, episode: Episode)
     kill: () => cluster.kill(victim),
     pause: () => cluster.pause(victim),
     isolate: () => network.partition([victim.host], others),
+    // The coordinator makes a write that no replica gets, while the other nodes can still send it parts.
+    rollback: () => {
+      for (const { host } of replicas) network.partition([victim.host], [host]);
+      return cluster.client().call(victim.address, ['INCR', counter], CALL_MS);
+    },
   };
   cluster.trace.note(`episode: ${episode}`);
   await episodes[episode]();

@@ -202,8 +202,12 @@ for (const victim of ['gateway', 'coordinator'])
     });
   });
 
+longTest('split reads are isolated during a handover and a rollback', async () =>
+  assert.deepEqual(problemsOf(await runSplits({ seed: 1, writeThinkMs: 40, episodes: ['restart', 'rollback'] })), []),
+);
+
 for (let seed = 1; seed <= 30; seed++)
-  (seed === 1 ? longTest : releaseTest)(`seed ${seed}: split reads are isolated while nodes come and go`, async () =>
+  releaseTest(`seed ${seed}: split reads are isolated while nodes come and go`, async () =>
     assert.deepEqual(problemsOf(await runSplits(drawSplitPlan(seed))), []),
   );
 
