@@ -214,6 +214,7 @@ async function groups(survey: Survey): Promise<void> {
     'cluster-port': await freePort(),
     'linearizable-keys': 'locks lock:',
     'colocated-keys': 'queue:',
+    'colocated-keys': 'queue:',
   });
   await says(node, 'DYNAMO GROUPS', /serving/);
   await survey.monitoring('groups', node, /^dynamo group/);

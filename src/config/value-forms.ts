@@ -296,7 +296,8 @@ export const keyGroups: Form = (text) => {
 
 export const colocatedPrefixes: Form = (text) => {
   try {
-    return new Colocation(text === '' ? [] : text.split(' ')).prefixes.join(' ');
+    new Colocation(text === '' ? [] : text.split(' '));
+    return text;
   } catch (error) {
     throw (error as Error).message;
   }

@@ -43,7 +43,7 @@ test("the commands that are sent again agree with the server's table", () => {
   for (const top of COMMANDS)
     for (const spec of top.subcommands ?? [top]) {
       const words = spec === top ? [top.name] : [top.name, spec.name];
-      if (others.includes(words.join(' '))) continue;
+      if (others.includes(words.join(' ')) || spec.isReadPart) continue;
       if (spec.flags.includes('readonly')) assert.equal(kind(...words), 'read', words.join(' '));
       if (spec.flags.includes('write')) assert.match(kind(...words), /write|blocking/, words.join(' '));
     }

@@ -8,7 +8,7 @@ import type { GrammeServer } from './server.ts';
 test('the warning about an outdated directive gives a command with the prefixes as the operator wrote them', () => {
   const advice: string[] = [];
   followGroupList({
-    config: { get: () => 'jobs café:', reflect() {} },
+    config: { get: () => 'jobs café:', list: () => [], reflect() {} },
     store: { keys: { groups: NO_GROUPS }, regrouper: { onSwitch: [] } },
     listChanges: { ended: { add() {} } },
     log: { warn: ({ commands }: { commands: string }) => advice.push(commands) },

@@ -85,7 +85,7 @@ const LATER_DIRECTIVES = /^(backup.*|bf-.*|hash-.*template-.*|preload-file|searc
 
 /** Directives that the servers are started with, and those that Redis 8.8 does not list. */
 const OWN_DIRECTIVES =
-  /^(aof-disable-auto-gc|appendonly|availability-zone|commandlog-.*|io-threads-do-reads|primary(auth|user)|tls-auto-reload-interval|bind|dir|port|background-latency-ms|cluster-(auto-join|founders|commands|coordinators|host|n|new-secret|partitions|r|redirects|secret|seeds|shard-unsubscribe|w|weight|zone)|durable-writes|site-(announce|name|owner|port|seeds)|engine|expire-(settle|wait)|in-doubt-code|notify-keyspace-scope|linearizable-keys|majority-keys|max-siblings|shortest-doubles|metrics-.*|read-min-nodes|sentinel-(announce-port|login|master-name|port|tls)|sla-ms|slow-request-ms|tombstone-grace|write-min-nodes)$/;
+  /^(aof-disable-auto-gc|appendonly|availability-zone|commandlog-.*|io-threads-do-reads|primary(auth|user)|tls-auto-reload-interval|bind|dir|port|background-latency-ms|cluster-(auto-join|founders|commands|coordinators|host|n|new-secret|partitions|r|redirects|secret|seeds|shard-unsubscribe|w|weight|zone)|durable-writes|site-(announce|name|owner|port|seeds)|engine|expire-(settle|wait)|in-doubt-code|notify-keyspace-scope|linearizable-keys|majority-keys|colocated-keys|colocate-auto|max-siblings|shortest-doubles|metrics-.*|read-min-nodes|sentinel-(announce-port|login|master-name|port|tls)|sla-ms|slow-request-ms|tombstone-grace|write-min-nodes)$/;
 
 const directives: Normaliser = (reply) => {
   const items = itemsOf(reply).map(textOf);

@@ -43,6 +43,11 @@ export class PubSubScene extends GroupScene {
   private wires = 0;
   private keys = 0;
 
+  /** A new cluster may still hand keys over, and its commands would then take leases and further round trips. */
+  override play(story: () => Promise<void>): Promise<void> {
+    return super.play(() => this.time.sleep(HANDOVER_MS).then(story));
+  }
+
   async wire(at: Machine, resp = 2): Promise<Wire> {
     const n = ++this.wires;
     const transport = new SimTransport(this.network, `wire${n}`, new PausableTime(this.time), new SeededRandom(n));
@@ -92,8 +97,6 @@ export class PubSubScene extends GroupScene {
   /** Returns a new key that this node coordinates, and that has the value 5 at all other replicas but none here. */
   async staleKeyAt(machine: Machine): Promise<string> {
     const key = this.keyAt(machine);
-    // During a handover the writer would first take a lease from the coordinator.
-    await this.time.sleep(HANDOVER_MS);
     const writer = this.machines.at(-1)!;
     for (const to of this.machines) this.delay(writer, to, to === machine ? 40 : 1);
     const { internalClients } = writer.server!.dispatch;
