@@ -214,11 +214,10 @@ async function groups(survey: Survey): Promise<void> {
     'cluster-port': await freePort(),
     'linearizable-keys': 'locks lock:',
     'colocated-keys': 'queue:',
-    'colocated-keys': 'queue:',
   });
   await says(node, 'DYNAMO GROUPS', /serving/);
-  await survey.monitoring('groups', node, /^dynamo group/);
-  await survey.replies(node, ['DYNAMO GROUPS', 'DYNAMO EXPLAIN|lock:1']);
+  await survey.monitoring('groups', node, /^dynamo (group|colocated)/);
+  await survey.replies(node, ['DYNAMO GROUPS', 'DYNAMO GROUPS COLOCATED', 'DYNAMO EXPLAIN|lock:1']);
 }
 
 async function site(survey: Survey): Promise<void> {

@@ -75,6 +75,13 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         only if running it twice is safe.`,
     },
     {
+      title: 'No other node has the message',
+      quotes: [errors.LONE_MESSAGE],
+      effect: 'The outcome is unknown.',
+      advice: `Under a \`write-min-nodes\` of 2 or more, \`PUBLISH\` waits for a second node. Publish the message again if
+        your subscribers can bear to hear it twice.`,
+    },
+    {
       title: 'A flush is not confirmed everywhere',
       quotes: [errors.FLUSH_UNCONFIRMED, errors.FLUSH_IN_DOUBT],
       effect: 'The flush takes effect.',
@@ -107,8 +114,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'Many commands compete for the same keys',
       quotes: [errors.TOO_MANY_RERUNS, errors.KEYS_CONTENDED],
-      advice: `Send the command again. If this happens often, give the keys one coordinator, with a \`{hash tag}\` or a
-        [key group](../GROUPS.md).`,
+      advice: `Send the command again. If this happens often, [colocate](../GROWING.md#colocated-keys) the keys, or give
+        them one \`{hash tag}\`.`,
     },
     {
       title: 'A node is overloaded',
@@ -158,7 +165,13 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
   'Nodes are missing': [
     {
       title: 'Too few replicas answer',
-      quotes: [errors.NO_COORDINATOR, errors.NO_HOMES_TO_READ, errors.NO_HOMES_TO_WRITE, errors.KEYS_INCOMPLETE],
+      quotes: [
+        errors.NO_COORDINATOR,
+        errors.NO_HOMES_TO_READ,
+        errors.NO_HOMES_TO_WRITE,
+        errors.NO_SECOND_NODE,
+        errors.KEYS_INCOMPLETE,
+      ],
       advice: `Run \`gramme status\` to see which nodes are unreachable, and start or reconnect them. A command looks for
         a coordinator for 5 s before it gets \`CLUSTERDOWN\`.`,
     },
@@ -173,8 +186,9 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'Keys are moving into or out of a group',
       quotes: [errors.KEYS_MOVING],
-      advice: `An operator is [changing the list of groups](../GROUPS.md#changing-the-list), and the command needs a key that
-        moves, or all keys. Try again. If it lasts, \`gramme status\` names the member that the change waits for.`,
+      advice: `An operator is [changing the list of groups](../GROUPS.md#changing-the-list), or keys are
+        [being colocated](../GROWING.md#while-keys-move), and the command needs a key that moves,
+        or all keys. Try again. If it lasts, \`gramme status\` names the member that the change waits for.`,
     },
     {
       title: 'The list of key groups is changing',
@@ -422,7 +436,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       advice: `The command takes effect once or not at all, so repeat it only if that is harmless. \`connect\` gives this
         error the code \`INDOUBT\` and the text \`Connection is closed.\` The failure of one node causes it only for
         [a few kinds of commands](../CONSISTENCY.md#exactly-once). If every failover causes it, check that the cluster has
-        three nodes, that the user has the ACL category \`@connection\`, and that sessions are not turned off.`,
+        three nodes, and that sessions are not turned off.`,
     },
     {
       title: 'A command was given up',
