@@ -9,7 +9,7 @@ import { longTest } from '../../src/sim/effort.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { GRAMME, startNode, startNodes } from '../harness/start.ts';
 import { fails, runHere, succeeds } from '../harness/tool-here.ts';
-import { sleep } from '../harness/waiting.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 
 const JOBS = Array.from({ length: 1000 }, (_, i) => `bull:${i}`);
 
@@ -63,6 +63,26 @@ longTest(
     await cluster.converged();
   },
 );
+
+longTest('keys are colocated in steps without an error, and a backup meanwhile has them all', async (t) => {
+  const [cluster, target] = await Promise.all([startNodes(t, { count: 3, mode: 'process' }), startNode(t)]);
+  const [a, b, c] = cluster.nodes;
+  const keys = Array.from({ length: 7000 }, (_, i) => `user:${i}`);
+  await a.call('MSET', ...keys.flatMap((key) => [key, key]), 'user:count', 0);
+  await eventually(() => succeeds('status', '--check', ...a.at));
+  const backup = join(temporaryDirectory(t), 'backup');
+  const moving = runHere('group', 'colocate', 'user:', ...b.at);
+  const backUp = async () => {
+    await eventually(async () => assert.match(String(await a.call('INFO', 'dynamo')), /^colocated_prefixes:/m));
+    await succeeds('backup', backup, '--cluster', ...a.at);
+  };
+  await Promise.all([countDuring(await c.connect(), 'user:count', moving), backUp()]);
+  assert.match((await moving).said, /keys move in 4 steps;.*the change has finished$/ms);
+  assert.match((await runHere('status', ...c.at)).out, /^colocated +user: \(about 7001 keys, 100 % of all\)$/m);
+  await succeeds('restore', backup, ...target.at);
+  for (const node of [c, target]) assert.deepEqual(await node.call('MGET', ...keys), keys);
+  await fails(/lock: is not in the list/, 'group', 'spread', 'lock:', ...a.at);
+});
 
 longTest('a single node changes its list, refuses what makes no list, and writes the list to its file', async (t) => {
   const file = join(temporaryDirectory(t), 'gramme.conf');

@@ -138,12 +138,22 @@ test('the manual shows the file that the command writes', async (t) => {
 test('odd characters in prefixes and in the path stay text', async (t) => {
   const prefixes = ['"a', "b'", '#c', '\\x41', '$(d)', '`e`', 'é:', '键:', 'f=g', ';h'];
   const name = `it's "é键" $(x) [*] \\n`;
-  const args = ['127.0.0.11', '--local', '--group', `odd=${prefixes}`, '--group', 'jobs=bull:'];
+  const args = [
+    '127.0.0.11',
+    '--local',
+    '--group',
+    `odd=${prefixes}`,
+    '--group',
+    'jobs=bull:',
+    '--colocate',
+    `${prefixes}`,
+  ];
   const { out, init, configOf, variable } = await cluster(t, args, name);
   assert.equal((await init('--add', '127.0.0.12')).code, 0);
   for (const host of ['127.0.0.11', '127.0.0.12']) {
     const config = configOf(host);
     assert.equal(config.get('linearizable-keys'), `jobs bull: ; odd ${prefixes.toSorted().join(' ')}`);
+    assert.deepEqual(config.list('colocated-keys'), prefixes.toSorted());
     const own = ['bind', 'metrics-bind', 'dir', 'tls-key-file'].map((directive) => config.get(directive));
     assert.deepEqual(own, [host, host, `${out}/${host}/data`, `${out}/${host}/node.key`]);
   }
@@ -180,7 +190,8 @@ test('bad arguments get their reason, and leave nothing behind', async (t) => {
       ['a', '--out', `${parent}/a\nb`],
     ],
     [/must not be empty/, ...['g=a,', 'g=a b', 'g=;'].map((group) => ['a', '--group', group])],
-    [/not patterns/, ['a', '--group', 'g=lock:*']],
+    [/not patterns/, ['a', '--group', 'g=lock:*'], ['a', '--colocate', 'lock:*']],
+    [/--colocate: a prefix must not/, ...['a,', 'a b', 'a\nport 1'].map((prefixes) => ['a', '--colocate', prefixes])],
     [/match the same keys/, ['a', '--group', 'g=a', '--group', 'h=ab']],
     [/cannot be used with/, ['a', '--add', '--renew'], ['a', '--add', '--cache', '1gb'], ['--renew', '--group', 'g=a']],
     [/has no ca.crt/, ['a', '--add'], ['--renew']],

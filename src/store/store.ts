@@ -551,13 +551,8 @@ export class Store {
 
   /** Writes a consistent backup into another directory while the node keeps serving clients. */
   async backup(directory: string): Promise<void> {
-    this.backups++;
-    try {
-      await this.journal.flush();
-      await this.engine.backup(directory);
-    } finally {
-      this.backups--;
-    }
+    await this.journal.flush();
+    await this.engine.backup(directory);
   }
 
   get actorHex(): string {

@@ -9,7 +9,7 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { logsWithEntries } from '../../cluster/consensus/log-file.ts';
 import { bytesOf, textOf } from '../../config/file-text.ts';
 import type { Client } from '../../connection/client.ts';
-import type { Timer } from '../../ports/clock.ts';
+import { sleep, type Timer } from '../../ports/clock.ts';
 import type { Backup } from '../../ports/engine.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
@@ -35,6 +35,11 @@ const NOT_BEGUN = new ReplyError(
 );
 const NOT_COPIED = new ReplyError('ERR only a backup whose status is copied can be sealed');
 
+const LIST_CHANGING = 'the list of groups is changing; try again when that has ended';
+/** A backup waits for a step of the colocated set for at most this many ms, and looks at this interval. */
+const STEP_WAIT_MS = 10_000;
+const STEP_POLL_MS = 20;
+
 function failed(error: unknown): ReplyError {
   return new ReplyError(`ERR backup failed: ${bytesOf(error instanceof Error ? error.message : String(error))}`);
 }
@@ -44,8 +49,8 @@ function failed(error: unknown): ReplyError {
  * cannot while the disk refuses writes.
  */
 function expectJournal({ store: { journal, loss }, listChanges }: Server): void {
-  // The backups of two nodes would place the same key differently.
-  if (listChanges.move !== null) throw failed('the list of groups is changing; try again when that has ended');
+  // The backups of two nodes would place the same key differently. A backup waits for a step instead.
+  if (listChanges.move?.isStep === false) throw failed(LIST_CHANGING);
   // The backup would be mistaken for a complete one.
   if (loss.isOpen) throw failed(loss.trouble);
   if (!journal.acceptsRemovals) throw failed(journal.failure);
@@ -65,6 +70,20 @@ async function whenGroupsAreInStore({ routing, store, whyIncomplete }: Server): 
     );
 }
 
+/** Runs the work when the present step of the colocated set has ended. This node agrees to no other step meanwhile. */
+async function betweenSteps<T>({ store, listChanges, timers }: Server, work: () => T | Promise<T>): Promise<T> {
+  store.backups++;
+  try {
+    for (let ms = 0; listChanges.move !== null; ms += STEP_POLL_MS) {
+      if (ms >= STEP_WAIT_MS) throw new Error(LIST_CHANGING);
+      await sleep(timers, STEP_POLL_MS);
+    }
+    return await work();
+  } finally {
+    store.backups--;
+  }
+}
+
 /** Brings the store into the state that a backup copies. */
 async function prepareStore(server: Server): Promise<void> {
   await markLoneBackup(server.store.engine, server.routing === null && server.whyIncomplete === null);
@@ -79,15 +98,13 @@ function backup(c: CommandContext): void {
   expectJournal(server);
   const started = server.clock.monotonic();
   c.defer(
-    prepareStore(server)
-      .then(() => server.store.backup(directory))
-      .then(
-        () => (out: ReplyWriter) => {
-          server.log.info({ directory, ms: server.clock.monotonic() - started }, 'backup written');
-          out.ok();
-        },
-        (error) => Promise.reject(failed(error)),
-      ),
+    betweenSteps(server, () => prepareStore(server).then(() => server.store.backup(directory))).then(
+      () => (out: ReplyWriter) => {
+        server.log.info({ directory, ms: server.clock.monotonic() - started }, 'backup written');
+        out.ok();
+      },
+      (error) => Promise.reject(failed(error)),
+    ),
   );
 }
 
@@ -144,7 +161,7 @@ class Download {
   }
 }
 
-function begin({ server, client }: CommandContext): void {
+function begin(server: Server, client: Client): Download {
   const other = downloads.get(server);
   if (other?.client.isClosed === false) throw UNDER_WAY;
   void other?.end();
@@ -157,6 +174,7 @@ function begin({ server, client }: CommandContext): void {
     throw failed(error);
   }
   server.log.info({ client: client.id }, 'a client downloads a backup');
+  return downloads.get(server)!;
 }
 
 function download(c: CommandContext): void {
@@ -164,7 +182,20 @@ function download(c: CommandContext): void {
   const step = argv.lower(2);
   if (!['begin', 'status', 'seal', 'read', 'end'].includes(step) || argv.argc !== (step === 'read' ? 5 : 3))
     throw SYNTAX_ERROR;
-  if (step === 'begin') begin(c);
+  if (step === 'begin' && server.listChanges.move?.isStep) {
+    const { client } = c;
+    const begun = betweenSteps(server, () => begin(server, client));
+    const refuse = (error: unknown) => Promise.reject(error instanceof ReplyError ? error : failed(error));
+    return c.defer(
+      begun.then(
+        ({ status }) =>
+          (reply: ReplyWriter) =>
+            reply.simple(String(status)),
+        refuse,
+      ),
+    );
+  }
+  if (step === 'begin') begin(server, c.client);
   const own = downloads.get(server);
   if (own?.client !== c.client) throw NOT_BEGUN;
   own.heardMs = server.clock.monotonic();
