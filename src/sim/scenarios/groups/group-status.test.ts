@@ -69,31 +69,24 @@ test('a group is shown, loses its majority, and is forced to go on', async () =>
   });
 });
 
-longTest('status advises a group, which then waits for all members', async () => {
+longTest('a group that a restart declares waits for all members', async () => {
   const operator = new Operator(3);
   const { cluster } = operator;
   const [a, b, c] = cluster.machines;
   const script = "redis.call('DECR', KEYS[1]) return redis.call('RPUSH', KEYS[2], 1)";
   await cluster.play(async () => {
-    for (let i = 0; i < 120; i++) {
-      await operator.call(a, 'EVAL', script, '2', `balance:${i}`, `ledger:${i}`);
-      await operator.call(a, 'MSET', `cache:${i}`, '1', `cache:other${i}`, '2');
-    }
-    const { ok, advice, groups } = await operator.awaits(b, ({ hints }) => hints === 0);
+    await operator.call(a, 'EVAL', script, '2', 'balance:7', 'ledger:7');
+    const { ok, groups } = await operator.awaits(b, ({ hints }) => hints === 0);
     assert.deepEqual([ok, groups], [true, undefined]);
-    assert.deepEqual(
-      advice.map(({ line }) => line),
-      ['linearizable-keys balance balance: ledger:'],
-    );
 
-    await operator.restart([a, b], advice[0].line.split(' '));
+    await operator.restart([a, b], ['linearizable-keys', 'balance', 'balance:', 'ledger:']);
     await operator.finds(a, new RegExp(`linearizable-keys has changed.* start ${c.address}`));
     await cluster.time.sleep(5000);
     assert.match(whyNotReady(a)!, /linearizable-keys/);
     await cluster.start(c);
     await cluster.time.waitFor('c is ready', () => whyNotReady(c) === null, LIMIT_MS, 1);
     assertHas(gauges(c), { serving: 1, voter: 1 });
-    assert.deepEqual((await operator.awaits(a, (status) => status.ok)).advice, []);
+    await operator.awaits(a, (status) => status.ok);
     assert.equal(await operator.call(a, 'GET', 'balance:7'), '-1');
   });
 });

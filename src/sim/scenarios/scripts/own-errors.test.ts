@@ -243,6 +243,7 @@ const OTHER_ENTRIES: Record<string, string> = {
   'A node failed with the command': IN_DOUBT,
   'Only some keys were reached': IN_DOUBT,
   'The write has too few copies': IN_DOUBT,
+  'No other node has the message': IN_DOUBT,
   'A flush is not confirmed everywhere': IN_DOUBT,
   'A setting has not reached every node': IN_DOUBT,
   'One command of a script or transaction failed': 'It stands for another error, where no undo is possible.',
