@@ -34,7 +34,7 @@ class Failover extends GroupScene {
       [s.coordinator, s.sender, s.third] = s.roles();
       s.connection = s.client();
       assert.deepEqual(await s.send('SET balance:n 0'), ['OK']);
-      // A voter that lacks an entry can't win an election, and the stories choose the winner.
+      // The stories choose the next coordinator, and a new voter can't be one before it has copied the group's keys.
       await s.time.sleep(100);
       await story(s);
     });
