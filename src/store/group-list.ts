@@ -106,7 +106,8 @@ export async function openGroupList(
   const isOutdated = configured.groupsText === before.configured || before.former.includes(configured.groupsHash);
   const isRequest = configured.groupsText !== agreed.groupsText && (!isOutdated || breaks.obeysOldFile);
   // Until the first online change, the rows have the set with which the node has first started.
-  const { colocation } = before.version > 0 ? agreed : (await hasIdentity(engine)) ? placed : configured;
+  const foundsSet = !configured.colocation.isEmpty && !(await hasIdentity(engine));
+  const { colocation } = foundsSet ? configured : before.version > 0 ? agreed : placed;
   const groups = isRequest ? configured : agreed;
   const wanted = groups.colocation.equals(colocation) ? groups : groups.withColocation(colocation);
   const other = [wanted.stored, placed.stored].find((list) => list !== before.list) ?? null;
