@@ -17,8 +17,8 @@ import { eventually, sleep } from '../harness/waiting.ts';
 import { kept, open, outcome } from './clients.ts';
 import { Relay } from './relay.ts';
 
-async function setUp(scope: Scope, options: ConnectOptions = {}) {
-  const node = await startNode(scope, { directives: { engine: 'sqlite', dir: temporaryDirectory(scope) } });
+async function setUp(scope: Scope, options: ConnectOptions = {}, more = {}) {
+  const node = await startNode(scope, { directives: { engine: 'sqlite', dir: temporaryDirectory(scope), ...more } });
   const relay = await Relay.start(scope, node.port);
   /** Lets no connection through for a moment, in which `meanwhile` runs. */
   const outage = async <T>(meanwhile: () => T) => {
@@ -108,7 +108,7 @@ for (const [id, before] of [
   });
 
 longTest('an XREAD whose start is unknown and a cursor that may have moved fail, and skip nothing', async (t) => {
-  const { node, relay, redis, isBlocked } = await setUp(t);
+  const { node, relay, redis, isBlocked } = await setUp(t, {}, { 'rename-command': ['xrevrange', 'hidden'] });
   await node.call('FT.CREATE', 'i', 'SCHEMA', 'n', 'NUMERIC');
   for (let n = 0; n < 30; n++) await node.call('HSET', `d${n}`, 'n', n);
   const [, cursor] = (await redis.call(
@@ -128,7 +128,6 @@ longTest('an XREAD whose start is unknown and a cursor that may have moved fail,
   relay.cut();
   assert.equal(await page, 'INDOUBT');
 
-  await node.call('ACL', 'SETUSER', 'default', '-xrevrange');
   const read = outcome(redis.xread('BLOCK', 0, 'STREAMS', 's', '$'));
   await isBlocked();
   relay.cut();

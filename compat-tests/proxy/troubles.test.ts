@@ -113,7 +113,7 @@ longTest('the log names a full node, and few dials stand for the clients that wa
   assert.deepEqual(new Set(await replies), new Set(['+PONG\r\n']));
 });
 
-longTest('the log names a wrong password, and the probes try again when they may have got their right', async (t) => {
+longTest('the log names a wrong password, and the probes try again until it is right', async (t) => {
   const node = await startNode(t);
   await node.call('ACL', 'SETUSER', 'probes', 'on', '>other', '+ping', '+client');
   const admin = await node.connect();
@@ -121,8 +121,6 @@ longTest('the log names a wrong password, and the probes try again when they may
   const proxy = await startProxy(t, [node], [], { REDIS_USERNAME: 'probes', REDIS_PASSWORD: 'secret' });
   await proxy.child.printed(/warning: the nodes refuse the password of the probes/);
   await admin.call('ACL', 'SETUSER', 'probes', '>secret');
-  await proxy.child.printed(/warning: the probes may not run DYNAMO PROBE/);
-  await admin.call('ACL', 'SETUSER', 'probes', '+dynamo|probe');
   await eventually(async () => assert.match(await admin.info('commandstats'), /dynamo\|probe:calls=[1-9]\d/));
 });
 
