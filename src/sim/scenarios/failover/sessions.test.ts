@@ -18,7 +18,8 @@ tieredTest('random runs with sessions pass', async () => {
 });
 
 tieredTest('random runs in which the links of one node fail pass', async () => {
-  for (const seed of bulkSeeds(1, 24)) assert.deepEqual(await problemsIn(drawCutPlan(seed)), [], `seed ${seed}`);
+  for (const seed of tiers([4], [1, 2], bulkSeeds(1, 24)))
+    assert.deepEqual(await problemsIn(drawCutPlan(seed)), [], `seed ${seed}`);
 });
 
 /** A bug must show within this many seeds of its fault. */

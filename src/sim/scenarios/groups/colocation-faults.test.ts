@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { STEPS, type Step } from '../../../cluster/list/list-members.ts';
 import { problemsOf } from '../../checkers/verdict.ts';
-import { bulkSeeds, laterTest, longTest, releaseTest, test } from '../../effort.ts';
+import { bulkSeeds, laterTest, longTest, releaseTest, test, tiers } from '../../effort.ts';
 import { drawPlan } from '../../runs/plan.ts';
 import { runSeed } from '../../runs/run.ts';
 import { drawMovePlan, runSessions } from '../../runs/session-run.ts';
@@ -58,7 +58,7 @@ for (const nodes of [3, 5])
     );
 
 laterTest('programs notice no failure of one node while keys enter and leave the set', async () => {
-  for (const seed of bulkSeeds(0, 30))
+  for (const seed of tiers([], [5], bulkSeeds(0, 30)))
     assert.deepEqual(problemsOf(await runSessions(drawMovePlan(seed))), [], `seed ${seed}`);
 });
 
