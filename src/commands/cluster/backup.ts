@@ -161,7 +161,7 @@ class Download {
   }
 }
 
-function begin(server: Server, client: Client): Download {
+function begin(server: Server, client: Client): void {
   const other = downloads.get(server);
   if (other?.client.isClosed === false) throw UNDER_WAY;
   void other?.end();
@@ -174,7 +174,13 @@ function begin(server: Server, client: Client): Download {
     throw failed(error);
   }
   server.log.info({ client: client.id }, 'a client downloads a backup');
-  return downloads.get(server)!;
+}
+
+function beginAfterStep(c: CommandContext): void {
+  const { server, client } = c;
+  const refuse = (error: unknown) => Promise.reject(error instanceof ReplyError ? error : failed(error));
+  const begun = betweenSteps(server, () => begin(server, client));
+  c.defer(begun.then(() => (out: ReplyWriter) => out.simple('copying'), refuse));
 }
 
 function download(c: CommandContext): void {
@@ -183,17 +189,8 @@ function download(c: CommandContext): void {
   if (!['begin', 'status', 'seal', 'read', 'end'].includes(step) || argv.argc !== (step === 'read' ? 5 : 3))
     throw SYNTAX_ERROR;
   if (step === 'begin' && server.listChanges.move?.isStep) {
-    const { client } = c;
-    const begun = betweenSteps(server, () => begin(server, client));
-    const refuse = (error: unknown) => Promise.reject(error instanceof ReplyError ? error : failed(error));
-    return c.defer(
-      begun.then(
-        ({ status }) =>
-          (reply: ReplyWriter) =>
-            reply.simple(String(status)),
-        refuse,
-      ),
-    );
+    beginAfterStep(c);
+    return;
   }
   if (step === 'begin') begin(server, c.client);
   const own = downloads.get(server);
